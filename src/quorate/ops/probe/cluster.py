@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
+from http import HTTPStatus
 
 from quorate.client import methods
 from quorate.client.aio import Client
@@ -15,7 +16,6 @@ from quorate.client.target import parse_targets
 from quorate.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
-    NOT_READY,
     NOT_SUPPORTED_FOR_LEARNER,
     UNAVAILABLE,
     WAITING,
@@ -33,8 +33,9 @@ from quorate.ops.probe.compare import (
 from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
 from quorate.ops.probe.metrics import SYNCS
-from quorate.ops.probe.ports import hangs, is_http_ok, probe_tls_port, request_plaintext
+from quorate.ops.probe.ports import TLS_TIMEOUT_S, hangs, is_http_ok, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down
+from quorate.ops.probe.scrape import Scrape, scrape
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, undefined_alarms
 from quorate.proto import rpc_pb2 as pb
@@ -143,19 +144,53 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
     if any(each.waiting_reason() for each in given):
         reasons = "".join([f"\n{each.endpoint}: {_shown_error(each)}" for each in given])
         return EtcdError(UNAVAILABLE, f"no member serves{reasons}\nSee `quorate doctor --explain members-waiting`.")
-    responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
-    by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
-    for each in given:
-        if access.target(each.endpoint).tls and is_http_ok(by_endpoint[each.endpoint]):
+    responses, healths = await asyncio.gather(
+        asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given]),
+        asyncio.gather(*[_ask_health(access, each.endpoint) for each in given]),
+    )
+    running, leaderless, waiting, healthy = [], [], [], []
+    for each, response, health in zip(given, responses, healths, strict=True):
+        if access.target(each.endpoint).tls and is_http_ok(response):
             return EtcdError(UNAVAILABLE, f"{each.error}, but {each.endpoint} responds without TLS; try http://")
-    running = [each.endpoint for each in given if by_endpoint[each.endpoint] or NOT_READY.text in each.error]
-    if waiting := [endpoint for endpoint, response in by_endpoint.items() if response is None]:
+        if health is not None and health.status == HTTPStatus.OK:
+            healthy.append(each)
+        elif health is not None and "RAFT NO LEADER" in health.text:
+            leaderless.append(each.endpoint)
+        elif health is None and response is None:
+            waiting.append(each.endpoint)
+        elif health is not None or response:
+            running.append(each)
+    if healthy:
+        return _login_error(access, healthy[0], "has quorum")
+    if waiting:
         text = f"connections to {', '.join(waiting)} are accepted but get no response, as when a member waits for"
-    elif access.user and running:
-        text = f"cannot log in to {', '.join(running)}: the member is running, but a login requires"
+    elif access.user and leaderless:
+        text = f"cannot log in to {', '.join(leaderless)}: the member is running, but a login requires"
+    elif running:
+        return _login_error(access, running[0], "is running")
     else:
         return EtcdError(UNAVAILABLE, given[0].error)
     return EtcdError(UNAVAILABLE, f"{text} quorum. {QUORUM_ADVICE}")
+
+
+async def _ask_health(access: Access, endpoint: str) -> Scrape | None:
+    """Return the response to a linearizable health check, which needs no login, or None. Alarms do not fail it."""
+    with suppress(OSError, ValueError):
+        async with asyncio.timeout(TLS_TIMEOUT_S):
+            return await scrape(access.target(endpoint), access.tls, "/health?exclude=NOSPACE&exclude=CORRUPT")
+    return None
+
+
+def _login_error(access: Access, member: MemberState, known: str) -> EtcdError:
+    """Return the error of a member that did not respond, although nothing shows that it lacks quorum."""
+    if not access.user or not member.timed_out:
+        return EtcdError(UNAVAILABLE, member.error)
+    return EtcdError(
+        UNAVAILABLE,
+        f"cannot log in to {member.endpoint}: the member {known}, but the login timed out. It may have more passwords "
+        'to check than it can handle. Look for "invalid authentication was requested" in its log, and stop those '
+        "clients. Meanwhile, raise --dial-timeout and --command-timeout.",
+    )
 
 
 def _shown_error(member: MemberState) -> str:
@@ -194,6 +229,7 @@ async def _greet(clients: Clients, state: MemberState) -> None:
     try:
         state.status, state.members, state.is_proxy = await greet(clients.of(state.endpoint))
     except (EtcdError, OSError, ValueError) as error:
+        state.timed_out = isinstance(error, DeadlineError)
         state.refusal = error if isinstance(error, PermissionDeniedError) else None
         state.error = str(error).removeprefix("context deadline exceeded: last connection error: ")
 

@@ -31,6 +31,7 @@ class MemberState:
     endpoint: str
     id: int = 0
     error: str = ""
+    timed_out: bool = False  # the error is that the first request got no response in time
     refusal: PermissionDeniedError | None = None  # set if the error is a rejected credential
     serving_state: str = ""  # see `serving.serving_state`; it may be known despite an `error`
     down: bool = False  # no other member reaches it either
