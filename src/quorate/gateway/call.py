@@ -153,10 +153,10 @@ class GatewayCall(ServerCall):
         return self._created_ns + self.timeout_ns
 
     def is_canceled(self) -> bool:
-        """Return whether a write must no longer be proposed.
+        """Return whether the client no longer waits, so that a write must not be proposed, nor a password checked.
 
         A client that has given up looks like one that has closed only its sending side, as `nc -N` does. etcd cancels
-        both. Here a write that need not wait is still served.
+        both. Here a call that need not wait is still served.
         """
         return self.ended or (self._eof and self._shared.clock() - self._created_ns > HALF_CLOSE_GRACE_NS)
 
@@ -368,9 +368,12 @@ class GatewayCall(ServerCall):
         self._lose(errors.CANCELED)
 
     def _half_closed(self) -> None:
-        """Treat a half-close as a disconnect, like etcd, if the service has set `on_end` because it may wait long."""
+        """Treat a half-close as a disconnect, like etcd, if the call has waited, or may wait long and has `on_end`.
+
+        The transport repeats this every second, so the call ends in whichever queue it waits.
+        """
         self._eof = True
-        if self.on_end is not None:
+        if self.on_end is not None or self.is_canceled():
             self.abort(grpc.CANCELED)
 
     def expired(self) -> None:

@@ -65,6 +65,25 @@ def test_write_that_has_waited_is_dropped_if_its_client_has_closed_the_connectio
     assert (reply.written[0] == 200) == (node.server.store.current_record(b"k") is not None) == applied
 
 
+@pytest.mark.parametrize("has_slot", [False, True], ids=["for a slot", "in the service"])
+def test_waiting_call_ends_if_its_client_has_closed_the_connection(has_slot: bool) -> None:
+    loop, slots, started = member_loop(), CallSlots(1), []
+    route = ROUTES["/v3/auth/authenticate"]
+    method = Method(route.rpc_path, "unary", lambda call, _: started.append(call), None)
+    replies = [Reply(), Reply()]
+    calls = [GatewayCall(route, method, each, [], {}, "a", Shared(loop, Budgets(), slots)) for each in replies]
+    for call in calls:
+        call.begin(b"")
+    gone = 0 if has_slot else 1
+    replies[gone].on_half_close()
+    assert not calls[gone].ended
+    loop.advance(SECOND)
+    replies[gone].on_half_close()
+    assert replies[gone].written[0] == 499
+    calls[0].complete(b"")
+    assert started == (calls if has_slot else calls[:1])
+
+
 def deep_response(levels: int) -> bytes:
     """Return a serialized TxnResponse that is nested `levels` deep."""
     inner = b""
