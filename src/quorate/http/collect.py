@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from quorate.auth.needs import ANONYMOUS
+from quorate.auth.tokens import SimpleTokens
 from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT
 from quorate.base.gotext import quote
 from quorate.base.histogram import Histogram
@@ -105,6 +106,7 @@ FAMILIES = {
         "counter",
         "The total number of requests refused, connections closed or large revisions delayed by each budget.",
     ),
+    "quorate_auth_simple_tokens": ("gauge", "The number of simple tokens that this member holds. 0 with JWT."),
     "quorate_info": ("gauge", "The Quorate version. 1 for the 'version' label."),
     "quorate_server_entries_total": ("counter", "The total number of Raft log entries written to the WAL."),
     "quorate_server_proposals_repeated_total": (
@@ -378,6 +380,7 @@ def _server(out: Exposition, server: Server) -> None:
             ranged = (("success", "true" if success else "false"),)
             out.histogram("etcd_server_range_duration_seconds", ranges, ranged)
     out.add("etcd_debugging_auth_revision", server.auth.revision)
+    out.add("quorate_auth_simple_tokens", len(server.tokens) if isinstance(server.tokens, SimpleTokens) else 0)
     times = server.snapshots.times
     out.histogram("etcd_snap_fsync_duration_seconds", times.fsync_seconds)
     out.histogram("etcd_debugging_snap_save_marshalling_duration_seconds", times.marshal_seconds)

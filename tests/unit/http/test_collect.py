@@ -62,6 +62,15 @@ def test_concurrent_scrapes_share_one_metrics_page(pages: list[collect.Expositio
     assert b"\nos_fd_used 3\n" in endpoint.responses[0].body
 
 
+def test_simple_tokens_are_counted() -> None:
+    endpoint = MetricsEndpoint()
+    for prefix in ("a", "b"):
+        endpoint.node.server.tokens.assign("u", prefix, 1)
+    endpoint.scrape()
+    endpoint.node.loop.settle()
+    assert b"\nquorate_auth_simple_tokens 2\n" in endpoint.responses[0].body
+
+
 def test_scrape_never_gets_a_page_started_before_its_request(
     monkeypatch: pytest.MonkeyPatch, pages: list[collect.Exposition]
 ) -> None:
