@@ -24,7 +24,7 @@ from google.protobuf.message import Message
 from quorate import errors
 from quorate.api.check import Guard, add_raw, add_unary, answer
 from quorate.auth.needs import ANONYMOUS, CHECKS_REQUEST, CHECKS_ROOT, CHECKS_TOKEN, NEEDS_ROOT
-from quorate.auth.password import MAX_BYTES
+from quorate.auth.password import MAX_BYTES, REPEATED
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
@@ -130,7 +130,7 @@ class AuthService:
 
         password = request.password
         request.password = ""
-        self._server.passwords.hash(password, call, call.guarded(then))
+        self._server.passwords.hash(password, request.ByteSize(), call, call.guarded(then))
 
     # -- Queries
 
@@ -213,6 +213,7 @@ class _Login(OnBehalf):
         self._server = server
         self._name = request.name
         self._password = request.password[:MAX_BYTES]  # bcrypt ignores the rest
+        self._size = request.ByteSize()
         self._revision = 0
         self._tries = 0
         self._hashed = b""  # the stored hash of the last try
@@ -230,7 +231,7 @@ class _Login(OnBehalf):
         except RpcError as refusal:
             refusal.__traceback__ = None
             if refusal is not errors.AUTH_NOT_ENABLED:
-                self._warn(refusal)
+                self._server.failed_logins.report(self.call, self._name, refusal)
             self.call.fail(refusal)
             return
         if not self._name and not self._password:
@@ -243,23 +244,20 @@ class _Login(OnBehalf):
         self._hashed = hashed
         self._revision = auth.revision
         self._tries += 1
-        self._server.passwords.check(self._password, hashed, self.call, self.call.guarded(self._checked))
-
-    def _warn(self, error: RpcError) -> None:
-        fields = {"user": self._name, "error": error.text}
-        self._server.log.warn(_CALLER, "invalid authentication was requested", **fields)
-        audit = self._server.applier.audit
-        if audit is not None:
-            audit.run(audit.failed_login, self.call, self._name, error)
+        then = self.call.guarded(self._checked)
+        self._server.passwords.check(self._password, hashed, self._name, self._size, self.call, then)
 
     def _checked(self, right: bool, error: RpcError | None) -> None:
-        if error is None and not right:
+        server = self._server
+        if error is REPEATED:
             error = errors.AUTH_FAILED
-            self._warn(error)
+            server.failed_logins.count(self.call, self._name)
+        elif error is None and not right:
+            error = errors.AUTH_FAILED
+            server.failed_logins.report(self.call, self._name, error)
         if error is not None:
             self.call.fail(error)
             return
-        server = self._server
         request = InternalAuthenticateRequest(name=self._name, simple_token=server.tokens.new_prefix())
         if _logs_in_locally(server):
             self.complete(server.auth_applier.authenticate(request, server.applier.applied_index, True))

@@ -69,4 +69,5 @@ def _as_json(record: AuditRecord, member: str) -> dict[str, Any]:
         "member": member,
         "range": range_json(record.key, record.range_end),
         "truncated": record.truncated,
+        "count": record.count,
     }

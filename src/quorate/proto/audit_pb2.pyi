@@ -24,7 +24,7 @@ class AuditSearchRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., user: _Optional[str] = ..., method: _Optional[str] = ..., limit: _Optional[int] = ..., cursor: _Optional[str] = ...) -> None: ...
 
 class AuditRecord(_message.Message):
-    __slots__ = ("unix_nanos", "revision", "user", "cert", "client", "member", "method", "op", "key", "range_end", "deleted", "lease", "target", "outcome", "error", "term", "index", "part", "local", "truncated", "history", "cursor")
+    __slots__ = ("unix_nanos", "revision", "user", "cert", "client", "member", "method", "op", "key", "range_end", "deleted", "lease", "target", "outcome", "error", "term", "index", "part", "local", "truncated", "history", "cursor", "count")
     UNIX_NANOS_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class AuditRecord(_message.Message):
     TRUNCATED_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
     unix_nanos: int
     revision: int
     user: str
@@ -69,7 +70,8 @@ class AuditRecord(_message.Message):
     truncated: bool
     history: int
     cursor: str
-    def __init__(self, unix_nanos: _Optional[int] = ..., revision: _Optional[int] = ..., user: _Optional[str] = ..., cert: _Optional[str] = ..., client: _Optional[str] = ..., member: _Optional[str] = ..., method: _Optional[str] = ..., op: _Optional[str] = ..., key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., deleted: _Optional[int] = ..., lease: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., error: _Optional[str] = ..., term: _Optional[int] = ..., index: _Optional[int] = ..., part: _Optional[int] = ..., local: _Optional[bool] = ..., truncated: _Optional[bool] = ..., history: _Optional[int] = ..., cursor: _Optional[str] = ...) -> None: ...
+    count: int
+    def __init__(self, unix_nanos: _Optional[int] = ..., revision: _Optional[int] = ..., user: _Optional[str] = ..., cert: _Optional[str] = ..., client: _Optional[str] = ..., member: _Optional[str] = ..., method: _Optional[str] = ..., op: _Optional[str] = ..., key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., deleted: _Optional[int] = ..., lease: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., error: _Optional[str] = ..., term: _Optional[int] = ..., index: _Optional[int] = ..., part: _Optional[int] = ..., local: _Optional[bool] = ..., truncated: _Optional[bool] = ..., history: _Optional[int] = ..., cursor: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class AuditGap(_message.Message):
     __slots__ = ("first_revision", "last_revision", "reason")

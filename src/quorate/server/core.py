@@ -36,6 +36,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.apply.state_machine import StateMachine
+from quorate.server.audit.failed_logins import FailedLogins
 from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
@@ -100,7 +101,7 @@ class Server(RaftEvents):
 
         self.tokens = _make_tokens(components)
         password_cache = PasswordCache(components.loop, config.password_cache_ttl_ns, self.tokens)
-        self.passwords = Passwords(components.loop, config.bcrypt_cost, password_cache)
+        self.passwords = Passwords(components.loop, config.bcrypt_cost, password_cache, components.budgets.requests)
         self.auth = AuthStore(components.loop, components.log, components.backend, self.tokens, self.passwords.cost)
         self.access = Access(self.auth, self.tokens, components.budgets.token_waits, config.client_cert_auth)
         self.authorizer = Authorizer(self.auth, self.access, components.lessor)
@@ -126,6 +127,7 @@ class Server(RaftEvents):
         )
         auth_applier = self.auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
+        self.failed_logins = FailedLogins(components.loop, components.log, lambda: self.applier.audit)
         self.history = HistoryGuard(components)
         self.snapshots = Snapshots(components, self.applier, self.history)
         read_index = ReadIndex(components, ids)
@@ -336,6 +338,7 @@ class Server(RaftEvents):
         then = self._then_stopped
         if then is None:
             return
+        self.failed_logins.flush()
         if self.state.phase >= FILES_GONE:
             self._then_stopped = None
             raft.close()

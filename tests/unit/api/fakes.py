@@ -22,6 +22,7 @@ from quorate.mvcc.watch.hub import WatchHub
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.state_machine import StateMachine
+from quorate.server.audit.failed_logins import FailedLogins
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.core import Server
 from quorate.server.kv.authorizer import Authorizer
@@ -228,7 +229,8 @@ class FakeServer(Server):
         self.headers = Headers(99, 7)
         self.headers.set_term(2)
         self.tokens = SimpleTokens(self.loop, 300_000_000_000)
-        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, self.tokens))
+        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, self.tokens), self.budgets.requests)
+        self.failed_logins = FailedLogins(self.loop, self.log, lambda: None)
         self.auth = AuthStore(self.loop, self.log, self.backend, self.tokens, 4)
         self.auth.recover()
         self.access = Access(self.auth, self.tokens, self.budgets.token_waits)

@@ -25,6 +25,11 @@ def test_range_delete_is_blamed_only_if_audit_log_has_no_gap_since_the_put(gap, 
     assert line.startswith("/a/k was deleted by bob" if certain else "REVISION")
 
 
+def test_record_of_repeated_logins_shows_their_count():
+    record = AuditRecord(user="old", method="Authenticate", outcome="denied", count=57)
+    assert "DENIED: Authenticate (57 times)" in as_text(Findings([record], [], [], {}), b"")
+
+
 def test_key_deleted_by_lease_expiry_is_blamed_on_the_lease():
     ended = AuditRecord(revision=20, method="LeaseEnd", lease="7", op="delete", key=b"/a/k", deleted=1, outcome="ok")
     assert first_line(ended).startswith("/a/k was deleted when lease 7 expired or was revoked")

@@ -1,5 +1,6 @@
-"""A stand-in for the call that waits for a password check."""
+"""A stand-in for the call that waits for a password check, and the budget that it is charged to."""
 
+from quorate.sched.budget import Budget, Budgets
 from tests.unit.api.fakes import FakeCall
 
 
@@ -10,3 +11,9 @@ class Caller(FakeCall):
 
     def peer(self) -> str:
         return self.address
+
+
+def requests_budget(limit: int) -> Budget:
+    budget = Budgets().requests
+    budget.limit = limit
+    return budget

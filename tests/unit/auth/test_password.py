@@ -7,14 +7,20 @@ import bcrypt
 import pytest
 
 from quorate import errors
-from quorate.auth.password import JOBS_MAX, MAX_BYTES, RANDOM_JOBS, Passwords, hash_password, matches
+from quorate.auth.password import MAX_BYTES, RANDOM_JOBS, RESERVED_BYTES, Passwords, hash_password, matches
 from quorate.auth.password_cache import PasswordCache
+from quorate.auth.password_queue import JOB_BYTES
 from quorate.auth.tokens import Tokens
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.budget import Budget
+from quorate.sched.limits import MIB
+from quorate.server.shared.config import ServerConfig
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.support.fakes.loop import WorkLoop
 from tests.support.node import interpreted_only
-from tests.unit.auth.caller import Caller
+from tests.unit.auth.caller import Caller, requests_budget
+
+RESERVED_JOBS = RESERVED_BYTES // JOB_BYTES
 
 
 class HashQueue:
@@ -23,22 +29,23 @@ class HashQueue:
     `done` and `refused` list the addresses of the clients whose jobs completed or were rejected.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, budget: Budget | None = None) -> None:
+        self.budget = budget or ServerConfig().budgets().requests
         self.loop = WorkLoop()
         self.loop.compute = lambda job, done: self.jobs.append((job, done))  # type: ignore[method-assign]
         self.jobs: list = []
-        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, Tokens()))
+        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, Tokens()), self.budget)
         self.done: list[str] = []
         self.refused: list[str] = []
 
-    def submit(self, address: str) -> Caller:
+    def submit(self, address: str, size: int = 20) -> Caller:
         call = Caller(address)
 
         def then(right: bool, error: errors.RpcError | None) -> None:
-            assert error in (None, errors.TOO_MANY_REQUESTS)
+            assert error is None or (error.code == errors.RESOURCE_EXHAUSTED and '"requests"' in error.text)
             (self.done if error is None else self.refused).append(address)
 
-        self.passwords.check("pw", b"no hash", call, then)
+        self.passwords.check("pw", b"no hash", "u", size, call, then)
         return call
 
     def work(self, count: int) -> None:
@@ -70,9 +77,10 @@ def test_passwords_of_canceled_calls_are_not_hashed() -> None:
     assert not queue.jobs
 
 
-def test_full_queue_rejects_the_client_with_most_pending_logins() -> None:
-    queue = HashQueue()
-    for _ in range(JOBS_MAX + 11):
+def test_exhausted_budget_rejects_the_client_with_most_pending_logins() -> None:
+    fitting = 2 * RESERVED_JOBS
+    queue = HashQueue(requests_budget(fitting * JOB_BYTES + 1))
+    for _ in range(fitting + 11):
         queue.submit("a")
     assert queue.refused == ["a"] * 10
     queue.submit("b")
@@ -80,11 +88,76 @@ def test_full_queue_rejects_the_client_with_most_pending_logins() -> None:
     assert queue.refused == ["a"] * 12
     queue.work(4)
     assert queue.done == ["a", "a", "b", "a"]
-    for number in range(2 * JOBS_MAX):
+    for number in range(2 * fitting):
         queue.submit(f"c{number}")
-    assert len(queue.refused) < 12 + 2 * JOBS_MAX
-    queue.work(JOBS_MAX + 1)
+    assert queue.budget.rejections == len(queue.refused) == 12 + 2 * fitting - 4
+    assert not {f"c{number}" for number in range(fitting - 2)} & set(queue.refused)
+    queue.work(fitting + 1)
     assert not queue.jobs
+    assert queue.budget.used == 0
+
+
+def test_largest_holder_is_found_by_bytes() -> None:
+    queue = HashQueue(requests_budget(2 * RESERVED_BYTES))
+    queue.submit("running")
+    queue.submit("long name", RESERVED_BYTES * 3 // 4)
+    for _ in range(RESERVED_JOBS):
+        queue.submit("many")
+    assert queue.refused == ["long name"]
+    action = queue.budget.actions.all["requests", "refused"]
+    assert (action.count, action.client) == (1, "long name")
+
+
+def test_logins_wait_although_other_requests_have_exhausted_the_budget() -> None:
+    queue = HashQueue(requests_budget(100 * MIB))
+    queue.budget.used = 100 * MIB
+    for _ in range(1 + RESERVED_JOBS + 1):
+        queue.submit("a")
+    assert queue.refused == ["a"]
+
+
+def test_1500_logins_wait_under_a_memory_limit() -> None:
+    queue = HashQueue(ServerConfig(memory_bytes=384 * MIB).budgets().requests)
+    for _ in range(1500):
+        queue.submit("a")
+    queue.work(1500)
+    assert (len(queue.done), queue.refused) == (1500, [])
+
+
+def test_canceled_login_releases_its_budget_before_its_turn() -> None:
+    queue = HashQueue()
+    calls = [queue.submit(address) for address in "aab"]
+    assert queue.budget.used == 2 * JOB_BYTES
+    for call in calls:
+        call.reset()
+    assert queue.budget.used == 0
+
+
+def test_login_may_leave_the_queue_between_its_end_and_the_notification() -> None:
+    queue = HashQueue()
+    queue.submit("a")
+    call = queue.submit("b")
+    on_end = call.on_end
+    call.fail(errors.STOPPED)
+    queue.work(1)
+    on_end()
+    assert (queue.done, queue.jobs, queue.budget.used) == (["a"], [], 0)
+
+
+@pytest.mark.parametrize("connections", [1, 1000])
+def test_a_turn_does_not_look_at_the_other_waiting_calls(connections: int) -> None:
+    looks: list[str] = []
+
+    class Watched(Caller):
+        def __getattribute__(self, name: str) -> Any:
+            looks.append(name)
+            return super().__getattribute__(name)
+
+    queue = HashQueue()
+    for number in range(1000):
+        queue.passwords.check("pw", b"no hash", "u", 20, Watched(str(number % connections)), lambda *_: None)
+    queue.work(1000)
+    assert len(looks) < 20 * 1000
 
 
 class Overload(HashQueue):
@@ -111,7 +184,7 @@ class Overload(HashQueue):
                 self.logged_in[client] = self.now
                 del self._calls[client]
 
-        self.passwords.check("pw", b"no hash", call, then)
+        self.passwords.check("pw", b"no hash", "u", 20, call, then)
 
     def tick(self) -> None:
         self.now += 1

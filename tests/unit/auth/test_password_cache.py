@@ -1,4 +1,4 @@
-"""Repeated logins skip bcrypt, but wrong guesses never do. The tests count checks, and measure no real time."""
+"""Repeated logins skip bcrypt, but new guesses never do. The tests count checks, and measure no real time."""
 
 import base64
 import random
@@ -9,8 +9,9 @@ import pytest
 
 from quorate import errors
 from quorate.api.auth import _TRIES
-from quorate.auth.password import HITS_PER_STEP, JOBS_MAX, MAX_BYTES, Passwords, hash_password, matches
+from quorate.auth.password import HITS_PER_STEP, MAX_BYTES, REPEATED, RESERVED_BYTES, Passwords, hash_password, matches
 from quorate.auth.password_cache import ENTRIES_MAX, PasswordCache
+from quorate.auth.password_queue import JOB_BYTES
 from quorate.auth.store import NO_PASSWORD_USER
 from quorate.auth.tokens import MANY_TOKENS, SimpleTokens, Tokens
 from quorate.proto import rpc_pb2 as pb
@@ -20,7 +21,7 @@ from quorate.storage.schema import AUTH_USERS
 from tests.compat.auth.simulated import AUTH, SimulatedMember, member_with_auth
 from tests.support.fakes.loop import MS, SECOND, FakeLoop
 from tests.support.node import interpreted_only
-from tests.unit.auth.caller import Caller
+from tests.unit.auth.caller import Caller, requests_budget
 
 TTL_NS = 300 * SECOND
 HASH, NEW_HASH = (hash_password(each, 4, bytes(16)) for each in (b"pw", b"new"))
@@ -34,7 +35,7 @@ class Checks(FakeLoop):
         self.threads = threads
         self.started = 0  # bcrypt jobs
         self.tokens = SimpleTokens(self, TTL_NS)
-        self.passwords = Passwords(self, 4, PasswordCache(self, TTL_NS, self.tokens))
+        self.passwords = Passwords(self, 4, PasswordCache(self, TTL_NS, self.tokens), requests_budget(RESERVED_BYTES))
 
     def spare_cores(self) -> int:
         return self.threads
@@ -46,7 +47,7 @@ class Checks(FakeLoop):
 
     def submit(self, password: str, then: Callable[[object], None], peer: str = "a", hashed: bytes = HASH) -> Caller:
         call = Caller(peer)
-        self.passwords.check(password, hashed, call, lambda right, error: then(error or right))
+        self.passwords.check(password, hashed, "u", 20, call, lambda right, error: then(error or right))
         return call
 
     def check(self, password: str, hashed: bytes = HASH) -> object:
@@ -62,12 +63,13 @@ def test_cache_agrees_with_bcrypt() -> None:
     hashes = [HASH, HASH + b"\n", HASH[:-1], *[hash_password(long.encode() + c, 4, bytes(16)) for c in (b"a", b"\xc3")]]
     cases = [(word, hashed, matches(word.encode(), hashed)) for word in words for hashed in hashes]
     checks, rng = Checks(), random.Random(1)
-    for _ in range(2):
+    for wrong in (False, REPEATED):
         checks.started = 0
         rng.shuffle(cases)
         for word, hashed, expected in cases:
-            assert checks.check(word, hashed) is expected, (word, hashed)
-    assert checks.started == sum(not expected for _, _, expected in cases) < len(cases)
+            result = checks.check(word, hashed)
+            assert result in ([True] if expected else [wrong, REPEATED]), (word, hashed)
+    assert checks.started == 0
 
 
 def observe_guesses(threads: int, abandon: float, right: int) -> tuple[list[object], int]:
@@ -77,7 +79,7 @@ def observe_guesses(threads: int, abandon: float, right: int) -> tuple[list[obje
     """
     checks, rng, seen = Checks(threads), random.Random(2), []
     for password, hashed in ((b"pw", HASH), (b"new", NEW_HASH)):
-        checks.passwords.cache.add(checks.passwords.cache.entry_for(password, hashed))
+        checks.passwords.cache.add(checks.passwords.cache.entry_for(password, hashed, "u"), True)
     for batch in range(3):
         calls = [
             checks.submit(
@@ -109,9 +111,60 @@ def test_each_bcrypt_check_rules_out_only_one_guess(threads: int, abandon: float
 def test_full_queue_rejects_a_cached_password_like_a_wrong_one() -> None:
     checks, results = Checks(), []
     checks.check("pw")
-    for password in ["wrong"] * (JOBS_MAX + 2) + ["pw"]:
+    for password in ["wrong"] * (RESERVED_BYTES // JOB_BYTES + 2) + ["pw"]:
         checks.submit(password, results.append)
-    assert results == [errors.TOO_MANY_REQUESTS] * 2
+    assert [each.code for each in results] == [errors.RESOURCE_EXHAUSTED] * 2
+
+
+def test_refuted_guess_is_refused_from_the_cache_but_only_at_its_turn() -> None:
+    checks, results = Checks(), []
+    assert checks.check("wrong") is False
+    checks.submit("other", results.append)
+    checks.submit("wrong", results.append)
+    checks.run_ready()
+    assert not results
+    checks.settle()
+    assert (set(results), checks.started) == ({False, REPEATED}, 2)
+    checks.advance(TTL_NS)
+    assert (checks.check("wrong"), checks.started) == (False, 3)
+
+
+def test_refuted_guesses_are_bounded_and_leave_space_for_right_passwords() -> None:
+    cache = PasswordCache(FakeLoop(), TTL_NS, Tokens())
+    right, *wrong = [cache.entry_for(b"%d" % number, HASH, "u") for number in range(ENTRIES_MAX + 2)]
+    for entry in wrong:
+        cache.add(entry, False)
+    cache.add(right, True)
+    assert [entry for entry in wrong if cache.is_refuted(entry)] == wrong[:-1]
+    assert [entry for entry in [right, *wrong] if cache.admit(entry)] == [right]
+
+
+@pytest.mark.parametrize(("ttl_ns", "repeat"), [(TTL_NS, 0), (0, 1)], ids=["default", "off"])
+def test_guess_costs_the_same_for_existing_and_unknown_users(ttl_ns: int, repeat: int) -> None:
+    member, _, _ = member_with_auth(ServerConfig(password_cache_ttl_ns=ttl_ns))
+    jobs = hold_jobs(member)
+
+    def checks_of(name: str) -> int:
+        call = member.begin(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="wrong"))
+        member.loop.run_until(lambda: jobs or call.ended)
+        count = len(jobs)
+        if jobs:
+            job, done = jobs.pop()
+            done(job(), None)
+        assert call.error is errors.AUTH_FAILED
+        return count
+
+    assert [checks_of(name) for name in ["u", "nobody", "root", "other"] * 2] == [1] * 4 + [repeat] * 4
+
+
+def test_refuted_password_works_as_soon_as_it_is_set() -> None:
+    member, root, _ = member_with_auth()
+    for name in ("u", "later") * 2:
+        assert member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="new"))
+    change_password(member)
+    member.add_user("later", password="new", token=root)
+    assert member.log_in("u", "new")
+    assert member.log_in("later", "new")
 
 
 @interpreted_only
@@ -150,18 +203,18 @@ def test_entry_expires_on_time_despite_use_and_a_jump_of_the_wall_clock(jump_ns:
 def test_full_cache_keeps_its_entries_until_they_expire() -> None:
     loop = FakeLoop()
     cache = PasswordCache(loop, TTL_NS, Tokens())
-    entries = [cache.entry_for(b"pw", b"%d" % number) for number in range(ENTRIES_MAX + 1)]
+    entries = [cache.entry_for(b"pw", b"%d" % number, "u") for number in range(ENTRIES_MAX + 1)]
     for entry in entries:
-        cache.add(entry)
+        cache.add(entry, True)
     assert [entry for entry in entries if cache.admit(entry)] == entries[:-1]
     loop.advance(TTL_NS)
-    cache.add(entries[-1])
+    cache.add(entries[-1], True)
     assert [entry for entry in entries if cache.admit(entry)] == entries[-1:]
 
 
 def test_each_cache_has_its_own_key() -> None:
     loop = FakeLoop()
-    assert len({PasswordCache(loop, TTL_NS, Tokens()).entry_for(b"pw", HASH) for _ in range(2)}) == 2
+    assert len({PasswordCache(loop, TTL_NS, Tokens()).entry_for(b"pw", HASH, "u") for _ in range(2)}) == 2
 
 
 def test_with_many_tokens_50_workers_are_slowed_but_nobody_is_locked_out_or_loses_a_token() -> None:

@@ -125,7 +125,7 @@ function unavailable(found) {
 	];
 }
 
-function subject({ op, outcome, range: keys, truncated, deleted, lease, target }) {
+function subject({ op, outcome, range: keys, truncated, deleted, lease, target, count }) {
 	const many = op === "delete" && outcome === "ok" && (!deleted || (deleted > 0 && keys?.scope !== "key"));
 	const all = [
 		keys &&
@@ -137,6 +137,7 @@ function subject({ op, outcome, range: keys, truncated, deleted, lease, target }
 				many && ` (${plural(deleted, "key")})`,
 			),
 		target && h("div", text(target)),
+		count > 1 && h("div", `${count} times`),
 		lease && h("div.note", "lease ", h("a", { href: link("leases", { id: encode(lease) }) }, lease)),
 	].filter(Boolean);
 	return all.length > 0 && all;

@@ -34,7 +34,7 @@ _NEEDLE_MAX: Final = 256
 _CURSOR: Final = re.compile(r"([0-9]{1,9}):([0-9]{1,18}):([0-9]{1,9})")
 _BAD_CURSOR: Final = RpcError(INVALID_ARGUMENT, "quorate: invalid cursor; pass one that this member has returned")
 _TEXTS: Final = ("user", "cert", "client", "member", "method", "op", "lease", "target", "outcome", "error")
-_AS_THEY_ARE: Final = ("revision", "deleted", "term", "index", "part", "local", "truncated")
+_AS_THEY_ARE: Final = ("revision", "deleted", "term", "index", "part", "local", "truncated", "count")
 _MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionError)
 
 

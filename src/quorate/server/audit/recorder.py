@@ -374,7 +374,7 @@ class Recorder:
         attempts = describe.attempts_of(request)
         for change in attempts:
             fields = _fields(method, change, False) + _outcome(error, False)
-            self._record_call(done, self._user_of(done), method, change, fields)
+            self._record_local(self.origins.of_call(done), self._user_of(done), method, change, fields)
         if method and not attempts:
             self.call(done, method, describe.target_of(kind, request), error)
 
@@ -385,21 +385,28 @@ class Recorder:
             self.call(done, method, describe.target_of_call(method, request), error)
 
     def failed_login(self, done: Completion, name: str, error: RpcError) -> None:
+        self._record_login(self.origins.of_call(done), name, _outcome(error, False))
+
+    def repeated_logins(self, name: str, client: str, cert: str | None, count: int) -> None:
+        """Record in one line that `count` logins repeated a wrong password. The last one came from `client`."""
+        origin = Origin(self._member_id, client, cert, False)
+        self._record_login(origin, name, _outcome(errors.AUTH_FAILED, False) + b',"count":%d' % count)
+
+    def _record_login(self, origin: Origin, name: str, outcome: bytes) -> None:
         cut = b',"truncated":true' if len(name) > UNTRUSTED_MAX else b""
-        fields = text_field("method", "Authenticate") + cut + _outcome(error, False)
-        self._record_call(done, name[:UNTRUSTED_MAX], "Authenticate", None, fields)
+        fields = text_field("method", "Authenticate") + cut + outcome
+        self._record_local(origin, name[:UNTRUSTED_MAX], "Authenticate", None, fields)
 
     def call(self, done: Completion, method: str, target: str, error: RpcError | None) -> None:
         """Record the outcome of a call without a key."""
         fields = text_field("method", method) + _target(target, error is None) + _outcome(error, error is None)
-        self._record_call(done, self._user_of(done), method, None, fields)
+        self._record_local(self.origins.of_call(done), self._user_of(done), method, None, fields)
 
     def _user_of(self, done: Completion) -> str:
         user = self._access.authenticated_user(done) if self._auth.enabled else None
         return "" if user is None or isinstance(user, RpcError) else user.username
 
-    def _record_call(self, done: Completion, user: str, method: str, change: Change | None, fields: bytes) -> None:
-        origin = self.origins.of_call(done)
+    def _record_local(self, origin: Origin, user: str, method: str, change: Change | None, fields: bytes) -> None:
         key, end = (b"", b"") if change is None else (change.key, change.end)
         if is_selected(self.rules, method, user, origin.cert, key, end):
             self._add(lines.local_line(self._now_ms(), origin.who(user), self._position(), fields))

@@ -128,7 +128,7 @@ class ServerConfig:
         "Specify the cost / strength of the bcrypt algorithm for hashing auth passwords. Valid values are between 4 "
         "and 31.")
     password_cache_ttl_ns: int = flag("password-cache-ttl", "duration", 300 * SECOND,
-        "How long a keyed hash of a verified password stays in memory, so that repeated logins skip bcrypt. Set to 0 "
+        "How long a keyed hash of a checked password stays in memory, so that repeated logins skip bcrypt. Set to 0 "
         "to check every login with bcrypt.")
     client_cert_auth: bool = False
     """Authenticate a client without a token as the CommonName of its verified certificate."""

@@ -111,6 +111,8 @@ def _action(record: AuditRecord) -> str:
         action = f"delete {count}"
     if record.op:
         action += _CAUSES.get(record.method, "").format(record.lease)
+    if record.count > 1:
+        action += f" ({record.count} times)"
     return action if record.outcome == "ok" else f"{record.outcome.upper()}: {action}"
 
 
