@@ -298,7 +298,7 @@ def test_watches_on_long_keys_use_bounded_memory(api):
     long = create(b"k" * 300_000, range_end=b"l")
     call = api.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
-    assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject().text, ""]
+    assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject("").text, ""]
     call.receive(cancel(0))
     call.receive(long)
     assert [response.created for response in take(call)] == [False, True]

@@ -964,7 +964,7 @@ def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: PeerCl
     requester.leasing.time_to_live(77, True, "me", lambda _view, error: refused.append(error))
     cluster.loop.run_until(lambda: bool(refused))
     assert refused[0] is not None
-    assert (refused[0].code, refused[0].text) == (RESOURCE_EXHAUSTED, memory.reject().text)
+    assert (refused[0].code, refused[0].text) == (RESOURCE_EXHAUSTED, memory.reject("").text)
     assert cluster.loop.now_ns - started_ns < SECOND
 
 
