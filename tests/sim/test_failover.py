@@ -6,12 +6,15 @@ wait for another timeout. That is rare, because each member's ticks begin at a r
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest
+from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
@@ -117,6 +120,25 @@ def test_writes_resume_within_a_quarter_second_after_the_leader_is_killed(member
         world.heal()
         pass_time(world, 2 * SECOND)
         assert terms_of(world) == {term + 1}
+
+
+@pytest.mark.parametrize("members", [3, 5, 7])
+def test_member_with_a_longer_election_timeout_does_not_succeed_a_killed_leader(
+    members: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = start(1, members)
+    distant, config = followers_of(world)[0], Plan.server_config
+
+    def with_longer_timeout(plan: Plan, name: str) -> ServerConfig:
+        return replace(config(plan, name), election_ticks=50 if name == distant.name else 10)
+
+    monkeypatch.setattr(Plan, "server_config", with_longer_timeout)
+    distant.kill()
+    for _ in range(3):
+        world.heal()
+        pass_time(world, 2 * SECOND)
+        assert write_outage_ns(world, [leader_of(world)], "kill") < 300 * MILLISECOND
+        assert leader_of(world) is not distant
 
 
 def test_candidate_tries_again_if_a_voter_notices_late() -> None:

@@ -2,6 +2,7 @@
 
 A voter that sees this forgets the leader, so that it grants pre-votes. The voters then campaign in turns, ordered by
 ID. A pre-vote succeeds only if a quorum has lost the leader. Raft's election timer keeps running as the fallback.
+A member's turns grow with its election timeout, so one with a much longer timeout than the others comes after them.
 
     state     event                                          action             next state
     --------  ---------------------------------------------  -----------------  ---------------------------
@@ -24,6 +25,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.state import STOPPED
 
 ROUNDS: Final = 3  # a voter ignores pre-votes until it has noticed the failure itself
+DEFAULT_ELECTION_TICKS: Final = 10
 
 
 class Turns:
@@ -76,7 +78,8 @@ class Failover:
         others = [member_id for member_id in self._cluster.members if member_id not in (state.id, peer_id)]
         if not all(self._transport.runs_quorate(member_id) for member_id in others):
             return
-        turns = plan_turns(state.id, peer_id, state.term, state.tracker.config.all_voters(), self._config.tick_ns)
+        tick_ns = max(self._config.tick_ns, self._config.election_ns // DEFAULT_ELECTION_TICKS)
+        turns = plan_turns(state.id, peer_id, state.term, state.tracker.config.all_voters(), tick_ns)
         if turns is not None:
             self._node.forget_leader()
             self._raft.schedule()
