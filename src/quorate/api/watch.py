@@ -8,8 +8,8 @@
                                                  {watch_id, canceled, compact_revision} if its revision is compacted
                                                  {watch_id} without events, periodically, with progress_notify
 
-Events continue after the client half-closes the stream. Replies are sent in request order, and `created` precedes that
-watcher's events.
+Replies are sent in request order, and `created` precedes that watcher's events. Events continue after the client
+half-closes the stream. Unlike in etcd, such a stream ends when it has no watcher left, because clients leak them.
 
 A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread the hub delivers nothing, and the
 watchers later read what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of
@@ -151,6 +151,8 @@ class _WatchCall(WatchSink):
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
         self._watches: dict[int, _Watch] = {}
+        self._compacted: set[int] = set()  # the IDs of those that have ended, and wait for the client's cancel
+        self._half_closed = False
         self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
         self._paused = False  # requests wait until the client has read these
@@ -166,6 +168,7 @@ class _WatchCall(WatchSink):
         if call.traffic is not None:
             call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
+        call.on_half_close = self._on_half_close
         call.on_end = self._on_end
         call.on_drain = self._on_drain
 
@@ -181,6 +184,17 @@ class _WatchCall(WatchSink):
         if self._replies > CONTROL_BACKLOG_BYTES:
             self._paused = True
             self._call.pause()
+
+    def _on_half_close(self) -> None:
+        """The transport reports this after the last request, also if requests were paused."""
+        self._half_closed = True
+        self._finish_if_idle()
+
+    def _finish_if_idle(self) -> None:
+        """End the stream if nothing can be sent on it again. The client still gets the queued responses."""
+        if self._half_closed and len(self._compacted) == len(self._watches):
+            self._call.finish()
+            self._on_end()
 
     def _on_drain(self) -> None:
         self._replies = 0
@@ -272,6 +286,7 @@ class _WatchCall(WatchSink):
     def _cancel(self, watch_id: int, details: bytes = b"") -> None:
         if self._stream.cancel(watch_id):
             watch = self._watches.pop(watch_id)
+            self._compacted.discard(watch_id)
             self._lockout.revocations.cancel(self._call, watch_id)
             self._try_charge(-watch.held)
             self._call.send(self._server.current_header() + watch.id_field + _CANCELED + details)
@@ -333,6 +348,8 @@ class _WatchCall(WatchSink):
         watch = self._watches[watch_id]
         self._lockout.revocations.cancel(self._call, watch_id)
         self._call.send(self._server.header(0) + watch.id_field + _CANCELED + varint_field(5, compact_rev))
+        self._compacted.add(watch_id)
+        self._finish_if_idle()
 
     # Progress notifications
 

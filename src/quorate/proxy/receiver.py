@@ -88,6 +88,7 @@ class Receiver:
         self.created = False
         self.accepted_by = 0  # the member that accepted the previous watch of the client's stream
         self.answered = asyncio.Event()  # it was created or refused
+        self.canceled = asyncio.Event()  # by the member
         self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
         self._awaited = awaited
 
@@ -106,6 +107,8 @@ class Receiver:
             self.next_revision = response.header.revision + 1
         self._send(mine)
         self.answered.set()
+        if response.canceled:
+            self.canceled.set()
 
     def must_reconnect(self, refusal: WatchResponse) -> bool:
         """Tell whether the client would not have got this refusal if it had stayed on one member.

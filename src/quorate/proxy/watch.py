@@ -1,6 +1,7 @@
 """The proxy's Watch service: the client streams, whose watches share the upstream watches in `broadcast`.
 
 A client is paused if it sends requests faster than the cluster serves them, or faster than it reads the responses.
+A half-closed stream stays open while it has a watch, as on a member; etcd's proxy closes it at once.
 Source: etcd's server/proxy/grpcproxy/watch.go. Unlike there, clients may choose watch IDs and request progress.
 """
 
@@ -41,7 +42,7 @@ class WatchStream:
         self._receivers: dict[int, Receiver] = {}
         self._next_id = 0
         self._accepted_by = 0  # see `Receiver`
-        self._requests: asyncio.Queue[bytes] = asyncio.Queue()
+        self._requests: asyncio.Queue[bytes | None] = asyncio.Queue()  # None is the half-close
         self._waiting_bytes = 0
         self._task = hub.upstream.spawn(self._run())
         self._awaited: set[Receiver] = set()  # the watches that have yet to report their progress
@@ -57,7 +58,7 @@ class WatchStream:
             self._call.pause()
 
     def _half_closed(self) -> None:
-        """Keep the stream open after a half-close, as a member does. etcd's proxy closes it."""
+        self._requests.put_nowait(None)
 
     def _over(self) -> None:
         self._task.cancel()
@@ -75,7 +76,10 @@ class WatchStream:
                 if self._requests.empty():
                     self._waiting_bytes = 0
                     self._call.resume()
-                request = parse(WatchRequest, await self._requests.get())
+                raw = await self._requests.get()
+                if raw is None:
+                    break
+                request = parse(WatchRequest, raw)
                 kind = request.WhichOneof("request_union")
                 if kind == "create_request":
                     await self._create(request.create_request)
@@ -83,6 +87,9 @@ class WatchStream:
                     self._cancel(request.cancel_request.watch_id)
                 elif kind == "progress_request":
                     self._request_progress()
+            for receiver in self._receivers.values():
+                await receiver.canceled.wait()
+            self._call.finish()
         except RpcError as error:
             self._call.abort(error)
         except Exception:

@@ -25,6 +25,10 @@ from tests.support.oracle import Member
 KINDS = ["quorate", pytest.param("3.7", marks=pytest.mark.oracle)]
 RECORD = Path(__file__).with_name("answers.json")
 RECORDED: dict[str, dict[str, Any]] = json.loads(RECORD.read_text())
+
+# Where etcd waits for the deadline, Quorate ends a half-closed Watch stream that has no watch.
+_DEADLINE = '{"error":{"code":4,"message":"context deadline exceeded"}}\n'
+_REFUSED_WATCHES = ("watch nobody", "watch denied")
 """The recorded responses, by test and request name."""
 
 FRAMING = {"date", "content-length", "transfer-encoding", "connection"}
@@ -107,6 +111,12 @@ class GatewayClient:
         return ChunkedRequest(self, path)
 
 
+def _with_listed_differences(name: str, response: Any) -> Any:
+    if name in _REFUSED_WATCHES:
+        return [*response[:3], response[3].removesuffix(_DEADLINE)]
+    return [200, response[1], {}, ""] if name == "stream without a word" else response
+
+
 def expect(gateway: GatewayClient, test: str, responses: dict[str, Any]) -> None:
     """Compare a test's responses with those recorded from upstream etcd.
 
@@ -116,6 +126,8 @@ def expect(gateway: GatewayClient, test: str, responses: dict[str, Any]) -> None
         RECORDED[test] = responses
         RECORD.write_text(_lines({test: _lines(RECORDED[test], json.dumps) for test in sorted(RECORDED)}, str) + "\n")
     known = RECORDED[test]
+    if gateway.member.kind == "quorate":
+        known = {name: _with_listed_differences(name, response) for name, response in known.items()}
     assert list(responses) == list(known)
     others = [f"{name}: {responses[name]}\n  not {known[name]}" for name in responses if responses[name] != known[name]]
     assert not others, "\n".join(others)

@@ -243,6 +243,29 @@ def test_only_clients_that_need_a_compacted_revision_are_canceled(cluster: Clust
     assert len(late.responses) == 1
 
 
+def test_half_closed_stream_ends_after_its_last_request_if_it_has_no_watch(cluster: Cluster) -> None:
+    client = cluster.connect()
+    client.on_message(WatchRequest(create_request=WatchCreateRequest(key=b"k")).SerializeToString())
+    client.on_message(WatchRequest(cancel_request={"watch_id": 0}).SerializeToString())
+    client.on_half_close()
+    cluster.settle()
+    assert not client.ended
+    cluster.deliver(cluster.streams[0], response(9, created=True))
+    assert [each.canceled for each in client.responses] == [False, True]
+    assert (client.ended, cluster.streams) == (True, [])
+
+
+def test_half_closed_stream_ends_when_its_last_watch_is_compacted(cluster: Cluster) -> None:
+    client = cluster.watch(9, client=cluster.watch(9), key=b"other")
+    client.on_half_close()
+    first, second = cluster.streams
+    cluster.deliver(first, response(0, canceled=True, compact_revision=31))
+    cluster.deliver(second, response(40, 40))
+    assert (client.seen, client.ended) == ([40], False)
+    cluster.deliver(second, response(0, canceled=True, compact_revision=50))
+    assert (client.responses[-1].compact_revision, client.ended, cluster.streams) == (50, True, [])
+
+
 def test_lost_leader_ends_only_the_streams_that_require_one(cluster: Cluster) -> None:
     plain, *requiring = (cluster.watch(9, client=cluster.connect(hasleader=each)) for each in (b"", b"true", b"true"))
     _, shared = cluster.streams

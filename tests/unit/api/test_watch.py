@@ -70,6 +70,32 @@ def test_watch_continues_after_client_half_closes(api):
     assert not call.ended
 
 
+@pytest.mark.parametrize("requests", [[], [create(), cancel(0)], [create(start_revision=-1)]])
+def test_half_closed_stream_without_a_watch_ends(api, requests):
+    call = api.stream(PATH, *requests)
+    call.half_close()
+    assert (call.finished, len(take(call))) == (True, len(requests))
+    assert (len(api.server.watch_hub.streams), api.services.watch.calls) == (0, {})
+
+
+@pytest.mark.parametrize("early", [True, False])
+@pytest.mark.parametrize("others", [0, 1])
+def test_half_closed_stream_ends_if_its_last_watch_is_compacted(api, early, others):
+    for _ in range(4):
+        api.put(b"k")
+    api.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=4))
+    call = api.stream(PATH, create(start_revision=3, watch_id=5))
+    api.turns()
+    for request in (cancel(5), create(start_revision=3), *[create(watch_id=5)] * others):
+        call.receive(request)
+    if not early:
+        api.turns()
+    call.half_close()
+    api.turns()
+    assert take(call)[-1].compact_revision == 4
+    assert (call.finished, len(api.server.watch_hub.streams)) == (not others, others)
+
+
 def test_empty_and_unknown_watch_requests_are_ignored(api):
     call = api.stream(PATH, pb.WatchRequest(), b"\xd2\x7f\x01a")
     assert (take(call), call.ended) == ([], False)
@@ -332,6 +358,29 @@ def watch_and_do_not_read(api, stats, request):
     conn.receive(frames.frame(frames.HEADERS, 4, 1, block))
     conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(request.SerializeToString())))
     return conn
+
+
+def read_all(conn):
+    """Open the windows of `watch_and_do_not_read`, and take the output."""
+    conn.receive(frames.window_update(0, 1 << 30) + frames.window_update(1, 1 << 30))
+    while conn.has_output():
+        conn.take_output()
+
+
+@pytest.mark.parametrize("last", [create(watch_id=1), cancel(1)])
+def test_half_close_waits_for_paused_requests(api, last):
+    conn = watch_and_do_not_read(api, TransportStats(), create(watch_id=2))
+    method = api.router.methods[PATH.encode()]
+    refused = grpc_message(create(start_revision=-1).SerializeToString())
+    while not conn.streams[1].paused:
+        conn.receive(frames.frame(frames.DATA, 0, 1, refused * 500))
+        conn.take_output()
+    rest = b"".join(grpc_message(each.SerializeToString()) for each in (cancel(2), last))
+    conn.receive(frames.frame(frames.DATA, frames.FLAG_END_STREAM, 1, rest))
+    assert (api.server.watch_hub.watchers(), method.handled[0]) == (1, 0)
+    read_all(conn)
+    watchers = int(last.HasField("create_request"))
+    assert (api.server.watch_hub.watchers(), len(conn.streams), method.handled[0]) == (watchers, watchers, 1 - watchers)
 
 
 def test_unread_events_are_buffered_once_for_all_watchers(api):
