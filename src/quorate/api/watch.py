@@ -11,9 +11,10 @@
 Replies are sent in request order, and `created` precedes that watcher's events. Events continue after the client
 half-closes the stream. Unlike in etcd, such a stream ends when it has no watcher left, because clients leak them.
 
-A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread the hub delivers nothing, and the
-watchers later read what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of
-replies to them are unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
+A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread, no history is read for it. Its synced
+watchers may queue 128 more responses, as in etcd, if these fit into the budget `unsent_responses`. After that they read
+what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of replies to them are
+unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
 Permissions are checked when a watcher is created. Unlike in etcd, `lockout` ends the stream if they are revoked later.
 
@@ -156,6 +157,7 @@ class _WatchCall(WatchSink):
         self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
         self._paused = False  # requests wait until the client has read these
+        self._reserved: list[int] = []  # where each unread response from `reserve` begins in the call's `sent_bytes`
         self._timer: Timer | None = None
         self._due_ns = server.loop.monotonic_ns()  # of the latest tick that was scheduled
         # Up to a tenth more, so that the streams of a client that restarted do not all tick together.
@@ -198,6 +200,8 @@ class _WatchCall(WatchSink):
 
     def _on_drain(self) -> None:
         self._replies = 0
+        if self._reserved:
+            self._reserved = []
         self._stream.wake()
         if self._paused:
             self._paused = False
@@ -327,6 +331,20 @@ class _WatchCall(WatchSink):
 
     def ready(self) -> bool:
         return self._call.queued_bytes() < BACKLOG_BYTES and not self._call.backpressured()
+
+    def reserve(self, size: int) -> bool:
+        """The response must not exhaust the budget, because that would delay other clients, and close stalled ones."""
+        sent = self._call.sent_bytes
+        read = sent - self._call.queued_bytes()
+        while self._reserved and self._reserved[0] < read:
+            self._reserved.pop(0)
+        if len(self._reserved) >= self._server.config.watch_queued_responses:
+            return False
+        budget = self._server.budgets.unsent
+        if budget.used + size + BACKLOG_BYTES > budget.limit:
+            return False
+        self._reserved.append(sent)
+        return True
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:
         """Send events. The hub may be in the middle of a write, so nothing may be raised here."""

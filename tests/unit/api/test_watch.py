@@ -338,10 +338,10 @@ def test_slow_watch_client_misses_no_events(api):
     call = api.stream(PATH, create(b"k"))
     call.slow = True
     take(call)
-    values = [b"%d" % number + b"v" * (BACKLOG_BYTES // 4) for number in range(12)]
+    values = [b"%d" % number + b"v" * (BACKLOG_BYTES // 4) for number in range(140)]
     for value in values:
         api.put(b"k", value)
-    assert call.waiting < 2 * BACKLOG_BYTES
+    assert len(call.messages) == 4 + 128
     seen = []
     for _ in range(40):
         seen += [event.kv.value for response in take(call) for event in response.events]
@@ -392,6 +392,34 @@ def test_unread_events_are_buffered_once_for_all_watchers(api):
     api.turns()
     assert min(conn.queued_bytes for conn in conns) > 400_000
     assert 800_000 < stats.unsent.used < 810_000
+
+
+def test_responses_that_the_client_has_read_do_not_count_toward_the_128(api):
+    conn = watch_and_do_not_read(api, TransportStats(api.server.budgets), create())
+    while conn.queued_bytes < 2 * BACKLOG_BYTES:
+        api.put(b"k", bytes(20_000))
+        assert api.server.watch_hub.slow_watchers() == 0
+    for _ in range(200):
+        conn.receive(frames.window_update(0, 20_000) + frames.window_update(1, 20_000))
+        conn.take_output()
+        api.put(b"k", bytes(20_000))
+    assert api.server.watch_hub.slow_watchers() == 0
+    assert conn.queued_bytes > 2 * BACKLOG_BYTES
+
+
+def test_queue_of_a_stalled_watcher_fills_the_budget_but_does_not_exhaust_it(api):
+    budget = api.server.budgets.unsent
+    budget.limit = 8 << 20
+    conn = watch_and_do_not_read(api, TransportStats(api.server.budgets), create())
+    other = api.stream(PATH, create())
+    for _ in range(12):
+        api.put(b"k", bytes(1_000_000))
+    assert 7_000_000 < budget.used < budget.limit
+    assert (api.server.watch_hub.slow_watchers(), len(take(other))) == (1, 1 + 12)
+    for _ in range(12):
+        conn.clock.now_ns += SECOND
+        conn.tick(conn.clock.now_ns)
+    assert not conn.closed
 
 
 def write_a_large_revision(api):

@@ -6,7 +6,7 @@ A watcher is in one of three states, and in at most one container:
     (new)                         created                                             UNSYNCED, or SYNCED if it starts
                                                                                       after the current revision
     SYNCED     the hub's group    a write in its range is sent                        SYNCED
-                                  the write is not sent: the sink is not ready, the   UNSYNCED
+                                  the write is not sent: the sink is full, the        UNSYNCED
                                   key has too many watchers, or the write is large
                                   or applied in chunks
                                   a snapshot replaces the store                       UNSYNCED
@@ -74,6 +74,10 @@ class WatchError(Exception):
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.text = text
+
+
+def _pending_bytes(watcher: Watcher) -> int:
+    return sum([len(event) for event in watcher.pending])
 
 
 class _Response:
@@ -215,7 +219,7 @@ class WatchHub:
             if watcher.state != SYNCED:
                 continue  # it is left to the history, or its sink has closed the stream
             stream = self.streams[watcher.stream]
-            if cost >= self.step_cost or not stream.sink.ready():
+            if cost >= self.step_cost or not (stream.sink.ready() or stream.sink.reserve(_pending_bytes(watcher))):
                 self._unsync([watcher], watcher.first_rev)
                 continue
             events, watcher.pending = watcher.pending, []

@@ -37,6 +37,10 @@ class WatchSink:
         """Return whether the client can take another response."""
         return False
 
+    def reserve(self, size: int) -> bool:  # noqa: ARG002
+        """Return whether a synced watcher's response of `size` bytes may be queued although the sink is not ready."""
+        return False
+
     def waiting_bytes(self) -> int:
         """Return the bytes that the client has not read. If there are any, call `WatchStream.wake` when it has."""
         return 0

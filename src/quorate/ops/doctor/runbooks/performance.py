@@ -177,7 +177,7 @@ RUNBOOKS = {
         "Events are queued for slow watchers",
         meaning=f"""
             More than {limit.PENDING_EVENTS:,} watch events are waiting to be sent on a member. This is a warning. Only
-            upstream etcd triggers it, because Quorate does not queue events for slow watchers.
+            upstream etcd triggers it, because Quorate reports no pending events.
         """,
         impact="The queue uses memory. A watcher that falls behind a compaction is canceled.",
         confirm="""
