@@ -1,6 +1,7 @@
 """Ends the Watch and Observe streams that `auth.revocations` selects. It is idle unless a permission was revoked.
 
-A stream ends with the error of a stopping member, so its client reconnects, and each of its watches is checked again.
+If a Watch stream still has a permitted watch, and is not a proxy's, only its denied watches are canceled. Any other
+stream ends with the error of a stopping member, so its client reconnects, and each of its watches is checked again.
 That takes at most GRACE_NS + _PAUSE_NS + _CATCH_UP_NS + _LINGER_NS, which is 13 s, and the time of the sweep.
 """
 
@@ -25,6 +26,11 @@ _PAUSE_NS: Final = 1 * SECOND  # between sweeps, so that many revocations share 
 _CATCH_UP_NS: Final = 2 * SECOND  # the longest wait for a read index, which a partitioned member never gets
 _LINGER_NS: Final = 2 * SECOND  # etcd's gRPC proxy must handle the cancellations before the stream ends
 
+# What becomes of a stream that has a denied range.
+END: Final = 0
+END_LATER: Final = 1  # after _LINGER_NS
+KEEP: Final = 2
+
 
 class Lockout(Job):
     """Runs the sweeps of one member, in time slices."""
@@ -32,8 +38,8 @@ class Lockout(Job):
     def __init__(self, server: Server) -> None:
         self.client = ""
         self.revocations = Revocations(server.auth)
-        self.before_end: dict[ServerCall, Callable[[], Iterator[bool]]] = {}
-        """Sends the last responses of a Watch call. Yields for each watch whether it was canceled."""
+        self.on_denied: dict[ServerCall, Callable[[], Iterator[int]]] = {}
+        """Handles the watches of a Watch call. Yields END, END_LATER or KEEP after each one; the highest applies."""
 
         self._server = server
         self._sweep: Iterator[None] = iter([])
@@ -91,22 +97,27 @@ class Lockout(Job):
 
     def _end_streams(self, now_ns: int) -> Iterator[None]:
         for call in self.revocations.sweep(now_ns):
-            if isinstance(call, ServerCall) and not call.ended:
-                linger = False
-                if call in self.before_end:
-                    for canceled in self.before_end[call]():
-                        linger = linger or canceled
+            if isinstance(call, ServerCall):
+                outcome = END
+                if call in self.on_denied:
+                    for each in self.on_denied[call]():
+                        outcome = max(outcome, each)
                         yield None
-                self._end(call, linger)
+                self._conclude(call, outcome)
             yield None
 
-    def _end(self, call: ServerCall, linger: bool) -> None:
+    def _conclude(self, call: ServerCall, outcome: int) -> None:
+        if outcome != KEEP:
+            self.revocations.close(call)
+        if call.ended:
+            return
         if self._log_throttle.allows(self._server.loop.monotonic_ns(), call.user):
-            text = "ending streams because their user has lost the permission to read their keys"
+            action = "canceling watches" if outcome == KEEP else "ending streams"
+            text = f"{action} because their user has lost the permission to read their keys"
             self._server.log.warn("api/lockout.py", text, user_name=call.user, remote=call.peer())
-        if linger:
+        if outcome == END_LATER:
             self._server.loop.later(_LINGER_NS, lambda: _abort(call))
-        else:
+        elif outcome == END:
             _abort(call)
 
 

@@ -16,7 +16,7 @@ watchers may queue 128 more responses, as in etcd, if these fit into the budget 
 what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of replies to them are
 unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
-Permissions are checked when a watcher is created. Unlike in etcd, `lockout` ends the stream if they are revoked later.
+Permissions are checked when a watcher is created. Unlike in etcd, `lockout` ends it if they are revoked later.
 
 Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 """
@@ -32,7 +32,7 @@ from google.protobuf.message import DecodeError
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
-from quorate.api.lockout import Lockout
+from quorate.api.lockout import END, END_LATER, KEEP, Lockout
 from quorate.api.served_calls import is_served
 from quorate.auth.needs import CHECKS_REQUEST
 from quorate.auth.revocations import Readable
@@ -149,6 +149,7 @@ class _WatchCall(WatchSink):
         self._lockout = service.lockout
         self._user = ""  # of the latest watch that was accepted with authentication
         self._shared_id = call.metadata(SHARED_WATCH) if server.auth.enabled else None
+        self._like_etcds_proxy = True  # every watch so far had prev_kv and progress_notify
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
         self._watches: dict[int, _Watch] = {}
@@ -166,7 +167,7 @@ class _WatchCall(WatchSink):
         self._meter = WatchMeter(server, call, self._stream)
         self._open_calls = service.calls
         self._open_calls[call] = None
-        self._lockout.before_end[call] = self._before_lockout
+        self._lockout.on_denied[call] = self._on_denied
         if call.traffic is not None:
             call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
@@ -210,7 +211,7 @@ class _WatchCall(WatchSink):
     def _on_end(self) -> None:
         self._stream.close()
         self._lockout.revocations.close(self._call)
-        self._lockout.before_end.pop(self._call, None)
+        self._lockout.on_denied.pop(self._call, None)
         self._open_calls.pop(self._call, None)
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
@@ -276,6 +277,7 @@ class _WatchCall(WatchSink):
         watch = _Watch(watch_id, request.progress_notify, request.fragment, held)
         self._watches[watch_id] = watch
         self._user = self._call.user or self._user
+        self._like_etcds_proxy = self._like_etcds_proxy and watch.progress and request.prev_kv
         self._lockout.add(self._call, watch_id, key, end, self._shared_id)
         started_ns = self._server.loop.monotonic_ns()
         self._call.send(self._server.current_header() + watch.id_field + _CREATED)
@@ -299,8 +301,28 @@ class _WatchCall(WatchSink):
         if self._stream.progress_all():
             self._call.send(self._server.current_header() + _NO_WATCH_ID)
 
-    def _before_lockout(self) -> Iterator[bool]:
-        """Prepare the client for the end of the stream; see `Lockout.before_end`.
+    def _on_denied(self) -> Iterator[int]:
+        """Cancel the denied watches if another one is permitted, or else prepare the end; see `Lockout.on_denied`."""
+        ranges, readable = self._lockout.revocations.ranges(self._call), self._lockout.revocations.readable(self._user)
+        has_permitted = False
+        if not self._shared_id and not self._like_etcds_proxy:
+            for watch_id in list(ranges):
+                if watch_id in ranges and readable.covers(ranges[watch_id]):
+                    has_permitted = True
+                    break
+                yield END
+        if not has_permitted:
+            yield from self._prepare_end()
+            return
+        yield KEEP
+        for watch_id in list(ranges):
+            if not self._call.ended and watch_id in ranges and not readable.covers(ranges[watch_id]):
+                self._call.guarded(self._cancel)(watch_id, _DENIED_REASON)
+            yield KEEP
+        self._call.guarded(self._finish_if_idle)()
+
+    def _prepare_end(self) -> Iterator[int]:
+        """Prepare the client for the end of the stream.
 
         A permitted watch gets a progress notification, so that it does not resume from a compacted revision.
 
@@ -311,7 +333,7 @@ class _WatchCall(WatchSink):
         for watch_id in list(self._watches):
             if self._call.ended:
                 return
-            canceled = False
+            outcome = END
             watch = self._watches.get(watch_id)
             if watch is not None:
                 watcher = self._stream.watchers[watch_id]
@@ -321,8 +343,8 @@ class _WatchCall(WatchSink):
                 elif watch.progress and watcher.prev_kv and not self._shared_id:
                     details = varint_field(5, self._stream.next_revision(watch_id)) + _DENIED_REASON
                     self._call.guarded(self._cancel)(watch_id, details)
-                    canceled = True
-            yield canceled
+                    outcome = END_LATER
+            yield outcome
 
     # From the hub
 

@@ -1,4 +1,4 @@
-"""Decides which open streams end because their user may no longer read their keys. It has no clock and does no I/O.
+"""Finds the open streams whose user may no longer read their keys. It has no clock and does no I/O.
 
 The rule: for open streams, a revoked grant stays valid for GRACE_NS. When it expires, the streams of its user are
 compared with the grants that are left. Tokens and passwords play no part, and neither does the delivery of events.
@@ -98,8 +98,17 @@ class Revocations:
         """Return whether a later `sweep` has work to do."""
         return bool(self._expiries)
 
+    def ranges(self, stream: object) -> dict[int, KeyRange]:
+        """Return the ranges of a stream by ID. The result follows later changes, and must not be changed."""
+        group = self._group_of.get(stream)
+        return {} if group is None else group.streams[stream]
+
+    def readable(self, user: str) -> Readable:
+        """Return what the open streams of a user may read."""
+        return Readable(self._auth, user, self._revoked)
+
     def sweep(self, now_ns: int) -> Iterator[object]:
-        """Expire grants, and yield each stream that must end now.
+        """Expire grants, and yield each stream that has a denied range. The caller must `cancel` that, or `close` it.
 
         Yields None after each small unit of work. The other methods may be called at every yield.
         """
@@ -113,7 +122,7 @@ class Revocations:
             yield None
         while users:
             user = users.popitem()[0]
-            readable = Readable(self._auth, user, self._revoked)
+            readable = self.readable(user)
             for group in list(self._groups_of.get(user, {})):
                 for stream in list(group.streams):
                     ranges = group.streams.get(stream, {})
@@ -127,7 +136,6 @@ class Revocations:
                             self._leave(group, user)
                             users[next(iter(group.users))] = None  # this user may have joined with other keys
                         else:
-                            self.close(stream)
                             yield stream
 
 

@@ -155,7 +155,7 @@ def test_other_user_of_upstreams_proxy_gets_an_error_and_can_watch_again(scenari
         assert values(watch, 1) == ["v1"]
 
 
-def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: Scenario) -> None:
+def test_streams_end_on_every_transport_and_permitted_watches_continue(scenario: Scenario) -> None:
     scenario.etcdctl("user grant-role bob other")
     go = scenario.go(direct=scenario.member.endpoint, proxy=scenario.proxy.endpoint)
     go.start("lost", "watch", "created", user="bob", key=KEY)
@@ -183,6 +183,8 @@ def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: S
     scenario.etcdctl("put other/key new")
     with pytest.raises(PermissionDeniedError):
         watch.next(60)
-    go.expect("lost", DENIED)
+    go.better["lost"] = ["created", DENIED]  # the proxy ends the client's stream
+    go.expect("lost", "closed")  # the Go client drops the reason of a cancellation
     go.expect("kept", "PUT new")
     go.check("after the lock-out")
+    assert go.seen("proxy", "lost") == go.better["lost"]

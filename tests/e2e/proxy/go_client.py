@@ -50,6 +50,9 @@ class GoClients:
     def expect(self, name: str, *observations: str) -> None:
         self.expected[name] += observations
 
+    def seen(self, path: str, name: str) -> list[str]:
+        return self._seen[path, name]
+
     def check(self, when: str) -> None:
         """Wait until every action so far has observed exactly what is expected, on every path."""
 

@@ -116,7 +116,55 @@ def test_canceled_and_compacted_watches_do_not_end_their_stream() -> None:
     compacted.receive(create(b"b", start_revision=1))
     active.receive(create(b"b"))
     lose(member, root)
-    assert served_later(member, calls) == [True, True, False]
+    member.loop.advance(15 * SECOND)
+    assert [denied(call) for call in calls] == [[], [], [1]]
+    assert served_later(member, calls) == [True, True, True]
+
+
+def denied(call: Call) -> list[int]:
+    """Return the IDs of the watches that were canceled for lack of permission, and not as compacted."""
+    sent = [pb.WatchResponse.FromString(each) for each in call.messages]
+    return [each.watch_id for each in sent if each.cancel_reason.endswith("denied") and not each.compact_revision]
+
+
+def grant_separately(member: SimulatedMember, root: bytes, *keys: str) -> None:
+    """Let the user read each key through a role with the key's name."""
+    for key in keys:
+        member.add_role(key, (READ, key.encode(), b""), token=root)
+        member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role=key), root)
+
+
+def test_only_the_denied_watches_are_canceled_until_none_is_permitted() -> None:
+    member, root, user = member_with_auth()
+    grant_separately(member, root, "x", "y")
+    call = open_stream(member, WATCH, create(b"a/leader", prev_kv=True, progress_notify=True), {b"token": user})
+    for key in (b"x", b"a/leader", b"y"):
+        call.receive(create(key))
+    lose(member, root)
+    member.loop.advance(7 * SECOND)
+    member.call(AUTH + "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="y"), root)
+    member.loop.advance(4 * SECOND)  # the sweep runs while "y" is briefly revoked
+    member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="y"), root)
+    assert denied(call) == [0, 2]
+    assert served_later(member, [call]) == [False]
+    for key in (b"x", b"y"):
+        member.call(KV + "Put", pb.PutRequest(key=key), root)
+    assert [pb.WatchResponse.FromString(each).watch_id for each in call.messages] == [1, 3]
+    member.call(AUTH + "RoleDelete", pb.AuthRoleDeleteRequest(role="x"), root)
+    member.loop.advance(15 * SECOND)
+    assert (denied(call), call.ended) == ([1], False)
+    member.call(AUTH + "RoleDelete", pb.AuthRoleDeleteRequest(role="y"), root)
+    member.loop.advance(15 * SECOND)
+    assert (denied(call), call.error) == ([1], errors.STOPPED)
+
+
+def test_stream_whose_watches_are_all_denied_ends_without_cancellations() -> None:
+    member, root, user = member_with_auth()
+    call = open_stream(member, WATCH, create(b"a"), {b"token": user})
+    call.receive(create(b"b"))
+    lose(member, root)
+    member.loop.advance(15 * SECOND)
+    assert (denied(call), call.error) == ([], errors.STOPPED)
 
 
 @pytest.mark.parametrize(
@@ -161,19 +209,18 @@ def test_sweep_waits_for_a_read_index_for_a_bounded_time(catches_up: bool) -> No
 
 
 @pytest.mark.parametrize("our_proxy", [False, True])
-def test_last_responses_tell_each_watch_where_to_resume(our_proxy: bool) -> None:
+def test_last_responses_tell_each_watch_of_a_proxy_where_to_resume(our_proxy: bool) -> None:
     member, root, user = member_with_auth()
     member.add_role("kept", (READ, b"x", b"\0"), token=root)
     member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="kept"), root)
     both = {"prev_kv": True, "progress_notify": True}
-    call = open_stream(member, WATCH, create(b"x"), {b"token": user} | ({SHARED_WATCH: b"1"} if our_proxy else {}))
+    metadata = {b"token": user} | ({SHARED_WATCH: b"1"} if our_proxy else {})
+    call = open_stream(member, WATCH, create(b"x", **({} if our_proxy else both)), metadata)
     for request in (
         create(b"x", range_end=b"\0", **both),
         create(b"a", **both),
         create(b"a", start_revision=99, **both),
-        create(b"x", start_revision=99),
-        create(b"a", prev_kv=True),
-        create(b"a", progress_notify=True),
+        create(b"x", start_revision=99, **both),
     ):
         call.receive(request)
     member.call(KV + "Put", pb.PutRequest(key=b"other"), root)
@@ -189,6 +236,16 @@ def test_last_responses_tell_each_watch_where_to_resume(our_proxy: bool) -> None
     canceled = {each.watch_id: each.compact_revision for each in sent if each.canceled}
     assert canceled == ({} if our_proxy else {2: revision + 1, 3: 99})
     assert all(each.cancel_reason.endswith("permission denied") for each in sent if each.canceled)
+
+
+def test_watch_with_only_one_of_a_proxys_options_is_not_canceled_as_compacted() -> None:
+    member, root, user = member_with_auth()
+    call = open_stream(member, WATCH, create(b"a", prev_kv=True), {b"token": user})
+    call.receive(create(b"a", progress_notify=True))
+    call.messages.clear()
+    lose(member, root)
+    member.loop.advance(15 * SECOND)
+    assert (call.messages, call.error) == ([], errors.STOPPED)
 
 
 def test_100_000_watches_are_checked_in_many_steps() -> None:

@@ -127,6 +127,7 @@ class Model:
         for stream in self.machine.sweep(self.now):
             if stream is not None:
                 self.streams.remove(stream)
+                self.machine.close(stream)
                 self.ended += 1
                 if stream.shared:
                     assert not self.entitled[stream.shared], "another user of the proxy has lost its watch"
