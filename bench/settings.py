@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 
-# As in deploy/.
+# As in deploy/kubernetes/etcd.yaml.
 QUORATE_SETTINGS = {"ETCD_AUTOPILOT": "true", "ETCD_AUTO_MEMBERSHIP": "true", "ETCD_LIMIT_PREFIX_GROWTH": "true"}
 
 

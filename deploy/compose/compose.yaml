@@ -21,7 +21,6 @@ x-settings: &settings
   ETCD_INITIAL_CLUSTER_STATE: existing
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-cluster
   ETCD_AUTOPILOT: "true"
-  ETCD_LIMIT_PREFIX_GROWTH: "true"
   ETCD_CERT_FILE: /etc/etcd/ssl/server.pem
   ETCD_KEY_FILE: /etc/etcd/ssl/server-key.pem
   ETCD_TRUSTED_CA_FILE: /etc/etcd/ssl/ca.pem

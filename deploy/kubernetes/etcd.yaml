@@ -51,7 +51,7 @@ spec:
         - --feature-gates=InitialCorruptCheck=true
       env:
         # See docs/concepts/membership.md and docs/concepts/autopilot.md. Upstream's image ignores these variables with a warning, but
-        # would refuse the flags.
+        # would refuse the flags. The prefix limit stops a leak of objects, but also a bulk load from 82% of the quota on.
         - {name: ETCD_AUTO_MEMBERSHIP, value: "true"}
         - {name: ETCD_AUTOPILOT, value: "true"}
         - {name: ETCD_LIMIT_PREFIX_GROWTH, value: "true"}

@@ -110,9 +110,10 @@ audit:
   maxBytes: 256Mi
   rules: ""  # a string, or a list of rules
 
-# Members also run with --limit-prefix-growth. To turn that off, set ETCD_LIMIT_PREFIX_GROWTH to false in extraEnvVars.
 autopilot:
   enabled: true
+prefixLimits:
+  enabled: false  # --limit-prefix-growth: stops a leak of keys, but also a bulk load from 82% of the quota on
 autoCompactionMode: ""
 autoCompactionRetention: ""
 logLevel: info  # debug, info, warn or error

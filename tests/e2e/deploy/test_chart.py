@@ -69,6 +69,19 @@ def test_text_and_large_numbers_arrive_unchanged_and_extra_variables_win():
     assert found["ETCD_AUTOPILOT"] == "false"
 
 
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ("", "false"),
+        ("prefixLimits: null", "false"),  # as after --reuse-values of an older release
+        ("prefixLimits: {enabled: true}", "true"),
+        ("extraEnvVars: [{name: ETCD_LIMIT_PREFIX_GROWTH, value: true}]", "true"),
+    ],
+)
+def test_prefix_limits_are_off_unless_a_value_turns_them_on(values, expected):
+    assert variables(values)["ETCD_LIMIT_PREFIX_GROWTH"] == expected
+
+
 def test_a_parent_chart_finds_the_services_and_the_password(tmp_path):
     shutil.copytree(CHART, tmp_path / "charts/etcd")
     (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")

@@ -128,7 +128,7 @@ def test_a_quoted_switch_acts_like_a_boolean(state):
         containerSecurityContext.enabled defrag.enabled livenessProbe.enabled metrics.enabled
         networkPolicy.allowExternal networkPolicy.allowExternalEgress pdb.create persistence.enabled service.enabled
         persistentVolumeClaimRetentionPolicy.enabled podSecurityContext.enabled serviceAccount.create
-        metrics.useSeparateEndpoint
+        metrics.useSeparateEndpoint prefixLimits.enabled
         shareProcessNamespace tls.certManager.enabled usePasswordFiles volumePermissions.enabled"""
     values = "{backup: {url: /b}, auth: {rbac: {rootPassword: a}, token: {privateKey: {existingSecret: jwt}}}}"
     settings = ",".join(f"{switch}={state}" for switch in switches.split())

@@ -42,7 +42,7 @@ def test_log_messages_are_in_the_source():
 )
 def test_defaults_match_the_flags_and_the_deployment_files(flag):
     (row,) = [row for row in ROWS if row[0] == f"`--{flag}`"]
-    plain, files, kubeadm = (cell.startswith("**On**") for cell in row[1:4])
+    plain, files, static_pod, kubeadm = (cell.startswith("**On**") for cell in row[1:5])
 
     def is_on(path):
         text = re.sub("#.*", "", (ROOT / "deploy" / path).read_text())
@@ -51,5 +51,6 @@ def test_defaults_match_the_flags_and_the_deployment_files(flag):
 
     assert FLAGS[flag].value is plain
     assert is_on("kubernetes/kubeadm.yaml") == kubeadm
-    for path in ("systemd/etcd.conf", "compose/compose.yaml", "kubernetes/etcd.yaml", "local/etcd.conf"):
+    assert is_on("kubernetes/etcd.yaml") == static_pod
+    for path in ("systemd/etcd.conf", "compose/compose.yaml", "local/etcd.conf"):
         assert is_on(path) == files, path

@@ -17,7 +17,7 @@ ETCD_INITIAL_ADVERTISE_PEER_URLS: {{ include "quorate.peerUrl" . }}
 ETCD_AUTO_MEMBERSHIP: true
 ETCD_INITIAL_CLUSTER_STATE: existing
 ETCD_AUTOPILOT: {{ include "quorate.on" (list . "autopilot.enabled") | default false }}
-ETCD_LIMIT_PREFIX_GROWTH: true
+ETCD_LIMIT_PREFIX_GROWTH: {{ include "quorate.on" (list . "prefixLimits.enabled") | default false }}
 ETCD_AUTO_COMPACTION_MODE: {{ toJson .Values.autoCompactionMode }}
 ETCD_AUTO_COMPACTION_RETENTION: {{ toJson .Values.autoCompactionRetention }}
 ETCD_LOG_LEVEL: {{ toJson .Values.logLevel }}

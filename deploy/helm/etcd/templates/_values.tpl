@@ -71,6 +71,7 @@ metrics.serviceMonitor.: enabled interval labels
 networkPolicy.: allowExternal allowExternalEgress enabled extraEgress extraIngress ingressNSMatchLabels ingressNSPodMatchLabels
 pdb.: create maxUnavailable minAvailable
 persistence.: accessMode accessModes annotations enabled labels selector size storageClass
+prefixLimits.: enabled
 service.: annotations clientPortNameOverride clusterIP enabled externalIPs externalTrafficPolicy extraPorts headless
   loadBalancerClass loadBalancerIP loadBalancerSourceRanges metricsPortNameOverride peerPortNameOverride port sessionAffinity
   sessionAffinityConfig type

@@ -3,8 +3,8 @@
     python -m quorate.sim --scenario harm --seeds 1..100
 
 A seed draws a cluster, its data, its clients, and an event such as an outage. It runs twice: plain, which means without
-fair admission, autopilot and prefix limits, and with the settings of `deploy/`. Members have their default timeouts.
-Links and disks are slow, so that a few thousand requests saturate them.
+fair admission, autopilot and prefix limits, and with all three, as in `deploy/kubernetes`. Members have their default
+timeouts. Links and disks are slow, so that a few thousand requests saturate them.
 
 The plain run is still Quorate, so a fault that both runs share is not found. Nor is one that depends on CPU time,
 HTTP/2 flow control, authentication, watches or backups. The other scenarios check that responses are right.

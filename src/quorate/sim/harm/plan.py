@@ -56,7 +56,7 @@ class HarmPlan(Plan):
         self.raft_over_connections, self.stall, self.cache_misses = True, 0.0, 0.0
         self.snapshot_count, self.snapshot_counts_vary, self.segment_bytes = DEFAULT_SNAPSHOT_COUNT, False, 64 * MIB
         self.job_ns, self.watch_progress_ns = 100 * MICROSECOND, 600 * SECOND
-        self.shipped = False  # whether members start with the settings of deploy/
+        self.shipped = False  # whether members start with the settings of deploy/kubernetes
         self.links = LinkFaults(100 * MICROSECOND, 100 * MICROSECOND)
         self.delay_ms = rng.choice((0, 0, 1, 10, 50, 150))  # between members, one way
         self.link_bytes_per_s = self._between(300_000, 3_000_000)
