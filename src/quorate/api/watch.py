@@ -24,6 +24,7 @@ Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -43,6 +44,8 @@ from quorate.interfaces import Timer
 from quorate.mvcc.watch.hub import WatchError, WatchStream
 from quorate.mvcc.watch.watcher import FROM_KEY, Watcher, WatchSink
 from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
+from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
+from quorate.sched.limit_table import UNREAD_REPLIES
 from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.server.core import Server
 from quorate.wire.pieces import Piece
@@ -157,7 +160,7 @@ class _WatchCall(WatchSink):
         self._half_closed = False
         self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
-        self._paused = False  # requests wait until the client has read these
+        self._paused: Timer | None = None  # while requests wait until the client has read these; it reports the wait
         self._reserved: list[int] = []  # where each unread response from `reserve` begins in the call's `sent_bytes`
         self._timer: Timer | None = None
         self._due_ns = server.loop.monotonic_ns()  # of the latest tick that was scheduled
@@ -178,15 +181,19 @@ class _WatchCall(WatchSink):
     # From the client
 
     def _on_message(self, raw: bytes) -> None:
-        if self._paused:
+        if self._paused is not None:
+            self._note_unread_replies(CANCELED)
             self._fail(_TOO_MANY_WAITING)  # this transport cannot make the client wait
             return
         before = self._call.queued_bytes()
         self._take(raw)
         self._replies = min(self._replies, before) + self._call.queued_bytes() - before
-        if self._replies > CONTROL_BACKLOG_BYTES:
-            self._paused = True
+        if self._replies > CONTROL_BACKLOG_BYTES and not self._call.ended:
+            self._paused = self._server.loop.later(DELAY_NS, partial(self._note_unread_replies, DELAYED))
             self._call.pause()
+
+    def _note_unread_replies(self, action: str) -> None:
+        self._server.budgets.actions.note(UNREAD_REPLIES, action, self._stream.client)
 
     def _on_half_close(self) -> None:
         """The transport reports this after the last request, also if requests were paused."""
@@ -204,8 +211,9 @@ class _WatchCall(WatchSink):
         if self._reserved:
             self._reserved = []
         self._stream.wake()
-        if self._paused:
-            self._paused = False
+        if self._paused is not None:
+            self._paused.cancel()
+            self._paused = None
             self._call.resume()
 
     def _on_end(self) -> None:
@@ -216,6 +224,9 @@ class _WatchCall(WatchSink):
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
         self._try_charge(-self._held)
+        if self._paused is not None:
+            self._paused.cancel()
+            self._paused = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

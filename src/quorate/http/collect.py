@@ -432,7 +432,7 @@ def _mvcc(out: Exposition, server: Server) -> None:
     pauses = compactor.index_pause_ms
     out.histogram("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", pauses)
     out.histogram("etcd_mvcc_hash_rev_duration_seconds", store.hash_rev_seconds)
-    out.add("etcd_debugging_mvcc_pending_events_total", 0)  # events are never buffered: a slow watcher reads them again
+    out.add("etcd_debugging_mvcc_pending_events_total", 0)  # queued events count as unsent responses
     out.add("etcd_debugging_mvcc_watch_stream_total", len(hub.streams))
     out.add("etcd_debugging_mvcc_watcher_total", hub.watchers())
     out.add("etcd_debugging_mvcc_slow_watcher_total", hub.slow_watchers())

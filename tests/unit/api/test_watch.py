@@ -39,6 +39,19 @@ def take(call):
     return call.take(pb.WatchResponse)
 
 
+def actions(api):
+    """Return the counts of what the limits have done, by limit, action and latest client."""
+    return {(*names, each.client): each.count for names, each in api.server.budgets.actions.all.items()}
+
+
+def pass_time(api, time_ns):
+    loop = api.server.loop
+    end_ns = loop.now_ns + time_ns
+    loop.later(time_ns, lambda: None)
+    while loop.now_ns < end_ns:
+        loop.turn()
+
+
 def test_watch_delivers_events_from_create_until_cancel(api):
     call = api.stream(PATH, create(prev_kv=True), create(b"other"))
     first, second = take(call)
@@ -324,6 +337,7 @@ def test_watches_on_long_keys_use_bounded_memory(api):
     long = create(b"k" * 300_000, range_end=b"l")
     call = api.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
+    assert actions(api) == {("long_keys", "refused", call.peer()): 1}
     assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject("").text, ""]
     call.receive(cancel(0))
     call.receive(long)
@@ -464,7 +478,9 @@ def test_exhausted_watch_memory_budget_delays_only_large_revisions():
     for _ in range(10):
         api.server.loop.turn()
     assert [(response.watch_id, len(response.events)) for response in take(call)[3:]] == [(1, 1), (2, 1)]
-    assert (budget.rejections, budget.used < 5_000_000) == (1, True)
+    assert (budget.rejections, budget.used < 5_000_000, actions(api)) == (1, True, {})
+    pass_time(api, 3 * SECOND)
+    assert actions(api) == {("watch_revisions", "delayed", call.peer()): 1}
     for _ in range(12):
         stalled[0].clock.now_ns += SECOND
         stalled[0].tick(stalled[0].clock.now_ns)
@@ -517,7 +533,8 @@ def test_stream_fails_if_client_does_not_read_and_cannot_be_paused(api):
             break
     assert call.error.code == errors.RESOURCE_EXHAUSTED
     assert number < 100
-    api.turns()
+    pass_time(api, 2 * SECOND)
+    assert actions(api) == {("unread_replies", "canceled", call.peer()): 1}
     assert len(api.server.watch_hub.streams) == streams - 1
 
 
@@ -529,6 +546,48 @@ def test_paused_watch_requests_are_answered_in_order(api):
     assert [response.watch_id for response in take(call)] == [1, 2]
     call.drain()
     assert [response.watch_id for response in take(call)] == [3, 4]
+
+
+@pytest.mark.parametrize("long", [False, True])
+def test_long_pause_of_watch_requests_is_counted(api, long):
+    call = api.stream(PATH)
+    unread_replies(call, 5 << 20)
+    call.receive(create())
+    pass_time(api, 3 * SECOND if long else SECOND // 2)
+    call.drain()
+    pass_time(api, 3 * SECOND)
+    assert actions(api) == ({("unread_replies", "delayed", call.peer()): 1} if long else {})
+
+
+@pytest.mark.parametrize("exhausted", [False, True])
+def test_long_wait_of_a_watcher_is_counted_if_the_budget_is_exhausted(api, exhausted):
+    budget = api.server.budgets.unsent
+    budget.used += exhausted * budget.limit
+    api.put(b"k")
+    call, full = api.stream(PATH), api.stream(PATH)
+    call.connection, full.waiting = [call, full], 100 << 20
+    call.receive(create(start_revision=1))
+    pass_time(api, 3 * SECOND)
+    full.drain()
+    pass_time(api, SECOND)
+    assert [len(response.events) for response in take(call)] == [0, 1]
+    assert actions(api) == ({("unsent_responses", "delayed", call.peer()): 1} if exhausted else {})
+
+
+@pytest.mark.parametrize("writes", [100, 200])
+def test_compaction_cancels_a_paused_watcher_only_if_its_queue_has_overflowed(api, writes):
+    call = api.stream(PATH, create())
+    call.slow = True
+    for _ in range(writes):
+        api.put(b"k", bytes(200_000))
+    api.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=writes + 1))
+    pass_time(api, 8 * SECOND)
+    call.receive(create(start_revision=1))  # no limit cancels this one
+    call.drain()
+    api.turns()
+    overflowed = writes > 128
+    assert [each.watch_id for each in take(call) if each.canceled] == ([0, 1] if overflowed else [1])
+    assert actions(api) == ({("compaction_wait", "canceled", call.peer()): 1} if overflowed else {})
 
 
 def test_closing_a_stream_removes_its_watchers(api):

@@ -50,7 +50,9 @@ from quorate.mvcc.watch.watcher import (
     encode_event,
 )
 from quorate.sched import limits
-from quorate.sched.budget import Allocation, Budgets
+from quorate.sched.budget import Allocation, Budget, Budgets
+from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
+from quorate.sched.limit_table import COMPACTION_WAIT
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
 from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.residency import NotResidentError
@@ -65,6 +67,7 @@ _BYTES_PER_COST: Final = 1024
 _EVENT_OVERHEAD: Final = 40  # an upper bound of an event's tags, lengths and revision
 
 _COMPACTED: Final = -2  # the `min_rev` of a watcher that starts before the compact revision
+_REPORTED: Final = -1  # the start of a wait that has been counted
 _STALE: Final = -1  # a pin's revision when it has to be calculated again
 
 
@@ -108,7 +111,7 @@ class WatchHub:
         self.responses = 0
         self.response_seconds = Histogram(DISK_SECONDS)
         self.event_seconds = Histogram(DISK_SECONDS)
-        self._budgets = budgets
+        self.budgets = budgets
         self._part_bytes = part_bytes
         self._merged_bytes = min(thresholds().watch_batch_bytes, part_bytes)
         self._holding = False
@@ -121,7 +124,7 @@ class WatchHub:
 
     def attach(self, history: StoreReader) -> None:
         self.history = history
-        self.batches = Batches(history, self._budgets, self.step_cost, self._part_bytes)
+        self.batches = Batches(history, self.budgets, self.step_cost, self._part_bytes)
 
     def open_stream(self, sink: WatchSink, client: str) -> WatchStream:
         self.serial += 1
@@ -270,6 +273,7 @@ class WatchStream(Job):
         self._hub = hub
         self._batch: Batch | None = None  # of the first unsynced watcher
         self._waiting = 0  # how many unsynced watchers in a row could not continue
+        self._waiting_ns = 0  # since when they wait for the budget `unsent_responses`
         self._next_id = 0
         self._scheduled = False
         self._closed = False
@@ -368,6 +372,8 @@ class WatchStream(Job):
             self._drop_batch()
         if self.unsynced.pop(watcher.watch_id, None) is not None and not self.unsynced:
             self._hub.history.pins.remove(self.pin)
+            self.pin.lost = False
+            self._waiting_ns = 0
 
     def _drop_batch(self) -> None:
         if self._batch is not None:
@@ -403,7 +409,13 @@ class WatchStream(Job):
                 return BLOCKED
             # A batch that was begun is finished and sent in any case. To drop it could starve its watcher.
             if self._batch is None and not self.sink.ready():
-                return DONE if self.sink.waiting_bytes() else BLOCKED
+                unread = self.sink.waiting_bytes()
+                if unread < limits.BACKLOG_BYTES:
+                    self._waiting_ns = self._waits_for(self._hub.budgets.unsent, self._waiting_ns)
+                return DONE if unread else BLOCKED
+            if self._waiting_ns:
+                self._waits_for(self._hub.budgets.unsent, self._waiting_ns)
+                self._waiting_ns = 0
             self.pin.renew()
             if self._batch is not None and self._batch.waits_for_disk():
                 return BLOCKED
@@ -414,6 +426,8 @@ class WatchStream(Job):
         """Do the next piece of work for the first unsynced watcher and return its cost."""
         hub, history = self._hub, self._hub.history
         if watcher.min_rev < history.pins.deleted_rev:
+            if self.pin.lost and watcher.min_rev != _COMPACTED:
+                hub.budgets.actions.note(COMPACTION_WAIT, CANCELED, self.client)
             self._end(watcher)
             self.sink.compacted(watcher.watch_id, history.compact_rev)
             return 0
@@ -421,8 +435,12 @@ class WatchStream(Job):
             return 0 if self._sync(watcher) else self._skip(watcher)
         batch = self._batch = self._batch or hub.batches.open(watcher)
         cost = 0 if batch.next else hub.batches.read(batch)
+        if cost < 0:
+            watcher.waiting_ns = self._waits_for(hub.budgets.watch_revisions, watcher.waiting_ns)
+            return self._skip(watcher)
+        watcher.waiting_ns = 0
         if not batch.next:
-            return cost if cost >= 0 else self._skip(watcher)
+            return cost
         self._waiting = 0
         self._batch = None
         watcher.min_rev = batch.next
@@ -432,6 +450,16 @@ class WatchStream(Job):
             hub.send(self, watcher, batch.next - 1, batch.parts.join(), batch.events)
         batch.allocation.let_go()
         return cost + batch.events + batch.parts.size // _BYTES_PER_COST
+
+    def _waits_for(self, budget: Budget, since_ns: int) -> int:
+        """Count a long wait for an exhausted budget once. Take and return its start, which is 0 before it begins."""
+        now_ns = self._hub.history.loop.monotonic_ns()
+        if since_ns == 0:
+            return max(now_ns, 1) if budget.exhausted() else 0
+        if since_ns != _REPORTED and now_ns - since_ns > DELAY_NS:
+            budget.actions.note(budget.declared, DELAYED, self.client)
+            return _REPORTED
+        return since_ns
 
     def _skip(self, watcher: Watcher) -> int:
         """Let a watcher that has to wait give its turn to the next one."""
@@ -468,3 +496,4 @@ class _StreamPin(Pin):
         self._asked_ns, self._waiting_bytes = now_ns, waiting
         if now_ns - self._read_ns > limits.STALLED_WATCH_NS:
             history.pins.remove(self)
+            self.on_evicted()
