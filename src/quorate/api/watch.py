@@ -12,7 +12,7 @@ Replies are sent in request order, and `created` precedes that watcher's events.
 half-closes the stream. Unlike in etcd, such a stream ends when it has no watcher left, because clients leak them.
 
 A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread, no history is read for it. Its synced
-watchers may queue 128 more responses, as in etcd, if these fit into the budget `unsent_responses`. After that they read
+watchers may queue QUEUED_RESPONSES more, as in etcd, if these fit into the budget `unsent_responses`. Then they read
 what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of replies to them are
 unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
@@ -54,6 +54,7 @@ from quorate.wire.traffic import StreamMeter
 
 MIN_PROGRESS_NS: Final = 100 * MILLISECOND
 DEFAULT_PROGRESS_NS: Final = 600 * SECOND
+QUEUED_RESPONSES: Final = 128  # of synced watchers, after a backlog of BACKLOG_BYTES (etcd: chanBufLen)
 _FILTERS_MAX: Final = 16  # later ones are ignored: only two exist, but a request can repeat them two million times
 _LAGGING_EXAMINED: Final = 64  # per stream; they take turns, so the first ones have waited longest
 
@@ -109,6 +110,7 @@ class WatchMeter(StreamMeter):
     def __init__(self, server: Server, call: ServerCall, stream: WatchStream) -> None:
         self.stream = stream
         self.queued = 0  # unread bytes at the last poll
+        self.reserved: list[tuple[int, int]] = []  # `sent_bytes` and the revision at each `_WatchCall.reserve`
         self._store = server.store
         self._call = call
         self._sent = 0  # bytes at the last poll
@@ -119,6 +121,13 @@ class WatchMeter(StreamMeter):
         if self.queued == 0 or queued < self.queued + sent - self._sent:
             self._read_ns = now_ns
         self.queued, self._sent = queued, sent
+
+    def waiting_responses(self) -> int:
+        """Drop the responses from `reserved` that the client has begun to read, and return how many are left."""
+        read = self._call.sent_bytes - self._call.queued_bytes()
+        while self.reserved and self.reserved[0][0] < read:
+            self.reserved.pop(0)
+        return len(self.reserved)
 
     def stalled_ns(self, now_ns: int) -> int:
         """Return for how long the client has had a backlog and read none of it; 0 if that is less than a second."""
@@ -137,10 +146,12 @@ class WatchMeter(StreamMeter):
 
     def lag(self) -> int:
         """Return how many revisions the member has yet to send to the slowest watcher."""
+        next_rev = self._store.current_rev + 1
+        oldest = self.reserved[0][1] if self.waiting_responses() else next_rev
         slowest = self.slowest()
-        if slowest is None or slowest.watch_id not in self.stream.unsynced or slowest.min_rev <= 0:
-            return 0
-        return max(0, self._store.current_rev + 1 - slowest.min_rev)
+        if slowest is not None and slowest.watch_id in self.stream.unsynced and slowest.min_rev > 0:
+            oldest = min(oldest, slowest.min_rev)
+        return next_rev - oldest
 
 
 class _WatchCall(WatchSink):
@@ -161,7 +172,6 @@ class _WatchCall(WatchSink):
         self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
         self._paused: Timer | None = None  # while requests wait until the client has read these; it reports the wait
-        self._reserved: list[int] = []  # where each unread response from `reserve` begins in the call's `sent_bytes`
         self._timer: Timer | None = None
         self._due_ns = server.loop.monotonic_ns()  # of the latest tick that was scheduled
         # Up to a tenth more, so that the streams of a client that restarted do not all tick together.
@@ -208,8 +218,8 @@ class _WatchCall(WatchSink):
 
     def _on_drain(self) -> None:
         self._replies = 0
-        if self._reserved:
-            self._reserved = []
+        if self._meter.reserved:
+            self._meter.reserved = []
         self._stream.wake()
         if self._paused is not None:
             self._paused.cancel()
@@ -367,16 +377,10 @@ class _WatchCall(WatchSink):
 
     def reserve(self, size: int) -> bool:
         """The response must not exhaust the budget, because that would delay other clients, and close stalled ones."""
-        sent = self._call.sent_bytes
-        read = sent - self._call.queued_bytes()
-        while self._reserved and self._reserved[0] < read:
-            self._reserved.pop(0)
-        if len(self._reserved) >= self._server.config.watch_queued_responses:
-            return False
         budget = self._server.budgets.unsent
-        if budget.used + size + BACKLOG_BYTES > budget.limit:
+        if self._meter.waiting_responses() >= QUEUED_RESPONSES or budget.used + size + BACKLOG_BYTES > budget.limit:
             return False
-        self._reserved.append(sent)
+        self._meter.reserved.append((self._call.sent_bytes, self._server.store.current_rev))
         return True
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:

@@ -192,7 +192,6 @@ class Plan:
             range_part_rows=RANGE_PART_ROWS,
             write_part_keys=WRITE_PART_KEYS,
             watch_step_cost=WATCH_STEP_COST,
-            watch_queued_responses=1,
             auth_token=jwt if self.tokens == "jwt" else "simple",
             auth_token_ttl_s=self.token_ttl_s,
             bcrypt_cost=MIN_COST,

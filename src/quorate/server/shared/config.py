@@ -140,7 +140,6 @@ class ServerConfig:
     """How many keys a write changes before it yields to other work."""
 
     watch_step_cost: int = WATCH_STEP_COST
-    watch_queued_responses: int = 128  # of synced watchers, for a stream with a backlog (etcd: chanBufLen)
 
     memory_bytes: int = 0
     """The memory that this member may use, which `sched.memory_limit` divides; 0: no limit."""
