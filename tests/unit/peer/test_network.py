@@ -525,17 +525,18 @@ def test_timed_out_proposals_count_toward_the_uncommitted_size_limit() -> None:
     cluster.loop.advance(6 * SECOND)
     server = cluster.servers[leader]
     cluster.stalled = set(NAMES) - {leader}
-    accepted = 0
     for _ in range(5):
         answers = [cluster.put(leader, b"k", bytes(10_000)) for _ in range(20)]
         cluster.loop.advance(20 * MS)
-        accepted += sum(answer.error is None for answer in answers)
+        assert not any(answer.done for answer in answers)
+        assert 90_000 < server.node.raft.uncommitted_size <= 200_000
         server.raft.proposals.fail_all(TIMEOUT)  # simulate a timeout of all pending proposals
     assert server.raft.leading
-    assert accepted == 10
+    accepted = server.node.raft.uncommitted_size // 10_000
+    waiting = cluster.put(leader, b"k", bytes(50_000))
     cluster.stalled = set()
-    cluster.loop.run_until(lambda: server.store.current_rev == 1 + accepted)
-    cluster.wait(cluster.put(leader, b"k"))
+    cluster.wait(waiting)
+    assert (waiting.error, server.store.current_rev) == (None, 2 + accepted)
     cluster.loop.run_until(lambda: server.node.raft.uncommitted_size == 0)
 
 

@@ -154,7 +154,7 @@ def test_oversized_requests_and_requests_during_apply_backlog_are_rejected() -> 
 
 def test_queued_proposals_use_bounded_memory_without_a_leader() -> None:
     node = Node()
-    node.server.budgets.proposals.limit = 10_000
+    node.server.budgets.proposals.limit = 30_000
 
     def submit_puts() -> list[Answer]:
         answers = [Answer() for _ in range(30)]
@@ -169,6 +169,7 @@ def test_queued_proposals_use_bounded_memory_without_a_leader() -> None:
         for _ in range(100):
             node.server.raft.pass_tick()
         assert all(answer.done for answer in answers)
+        node.server.budgets.requests.limit = 0  # it has elected itself, so from now on writes could wait there
     answers = submit_puts()
     node.start()
     assert answers[9].response is not None

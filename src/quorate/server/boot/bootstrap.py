@@ -623,7 +623,7 @@ class _RaftLogger(Logger):
 
 
 def _max_uncommitted_bytes(config: ServerConfig) -> int:
-    """Return the size at which a leader drops proposals. Requests should be refused or held first.
+    """Return the size at which a leader drops proposals. Requests should wait or be held first.
 
     That takes twice the budget, because Raft accepts or drops a whole batch. Under a memory limit the budget is so
     small that all members fill theirs at once.

@@ -1,6 +1,6 @@
 """Admits requests to the Raft log: clients' writes after the checks below, and the member's own requests.
 
-not stopping -> no commit or apply backlog -> authenticated user -> `delayed_writes` -> size limit -> `apply.admission`
+not stopping -> no overload -> authenticated user -> `delayed_writes` -> size limit -> `apply.admission`
 
 If no memory is left for proposals, a write displaces waiting ones of a connection that holds more, or is refused.
 """
@@ -82,7 +82,6 @@ class Proposer:
         self.delayed = DelayedWrites(components, quota)
         self._loop = components.loop
         self._config = components.config
-        self._node = components.node
         self._alarms = components.alarms
         self._member_id = components.member_id
         self._raft = raft
@@ -112,7 +111,11 @@ class Proposer:
         proposals, info = self._proposals, NOBODY
         full = proposals.full(self._raft.leader != 0)
         displaced = proposals.admission.displaced_by(done.peer(), len(raw)) if full else None
-        if self._overloaded(kind, done, full and not displaced):
+        if full and not displaced:
+            proposals.budget.note_rejection(done.peer())
+            done.fail(errors.TOO_MANY_REQUESTS)  # etcd's error, because clients recognize it by its text
+            return
+        if self._overloaded(kind):
             done.fail(errors.TOO_MANY_REQUESTS)
             return
         if self._auth.enabled and kind != kinds.AUTHENTICATE:
@@ -149,17 +152,8 @@ class Proposer:
                 return
         self.submit(kind, request, raw, done)
 
-    def _overloaded(self, kind: int, done: Completion, budget_full: bool) -> bool:
-        """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts.
-
-        A leader refuses writes while Raft can still accept the ones that are already queued. Under a memory limit that
-        backlog is small enough to wait for.
-        """
-        budget, raft = self._proposals.budget, self._node.raft
-        log_full = budget.pool is None and raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size
-        if log_full or budget_full:
-            budget.note_rejection(done.peer())  # the error stays etcd's, because clients recognize it by its text
-            return True
+    def _overloaded(self, kind: int) -> bool:
+        """Return whether too many committed entries wait to be applied."""
         urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request
         backlog = self._raft.committed_index - self._applier.applied_index
         return backlog > (PRIORITY_APPLY_BACKLOG if urgent else APPLY_BACKLOG)
