@@ -11,8 +11,8 @@ from generated import update
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
-from quorate.api import slow_calls  # noqa: E402
-from quorate.auth import password, password_cache, tokens  # noqa: E402
+from quorate.api import slow_calls, watch  # noqa: E402
+from quorate.auth import password, password_cache, password_queue, tokens  # noqa: E402
 from quorate.base import fragmentation  # noqa: E402
 from quorate.base.comparison import UPSTREAM_HASH_BYTES  # noqa: E402
 from quorate.base.units import HOUR, MILLISECOND, MINUTE, SECOND  # noqa: E402
@@ -156,7 +156,9 @@ def budgets() -> list[str]:
             f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. One client's reads
             are guaranteed 1/{limits.RESPONSES_SHARES} of it.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
-            its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}.""",
+            its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}. A waiting password check takes
+            {size(password_queue.JOB_BYTES)} of `requests`, and all together may always hold
+            {size(password.RESERVED_BYTES)}.""",
             """During a leadership transfer or an apply backlog, a leader also holds the writes of its followers, up to
             the size of `proposals`, or six times that under a memory limit. It drops further ones, which time out
             unless the leader changes.""",
@@ -289,7 +291,8 @@ def requests() -> list[str]:
         "## Limits that etcd has too",
         table(("Limit", "Value", "Flag", "When it is reached"), *rows),
         text(f"""etcd checks every password with bcrypt. Quorate caches up to {password_cache.ENTRIES_MAX:,}
-            passwords. While a member has {tokens.MANY_TOKENS:,} simple tokens, only that many logins per
+            right passwords, and as many wrong ones. While a member has {tokens.MANY_TOKENS:,} simple tokens,
+            only that many logins per
             `--auth-token-ttl` skip bcrypt."""),
     ]
 
@@ -313,8 +316,10 @@ def flow_control() -> list[str]:
     return [
         "## Flow control",
         items(
-            f"""A stream produces data only while less than {size(limits.BACKLOG_BYTES)} of it is unread. The backlog
-            of watch streams never delays a get or a put on the same connection.""",
+            f"""A stream produces data only while less than {size(limits.BACKLOG_BYTES)} of it is unread. As in etcd,
+            synced watchers may queue {watch.QUEUED_RESPONSES} further responses of any size, if these leave as much
+            of `unsent_responses` free.
+            The backlog of watch streams never delays a get or a put on the same connection.""",
             f"""Up to {CONNECTION.free_streams} backlogged streams never delay any other call. If more streams have a
             backlog, and it exceeds {size(CONNECTION.max_queued_bytes)} in total, or 1/{limits.UNSENT_SHARES} of a
             larger `unsent_responses`, further calls of the same kind wait
@@ -362,7 +367,7 @@ def scheduling() -> list[str]:
 def watches() -> list[str]:
     return [
         "## Slow watchers",
-        text("""A watcher that cannot take an event immediately becomes *unsynced*. Nothing is buffered for it: it
+        text("""If its stream's queue is full, a watcher becomes *unsynced*. Nothing more is buffered for it: it
             later reads what it missed from the database. `etcd_debugging_mvcc_slow_watcher_total` counts these
             watchers."""),
         items(

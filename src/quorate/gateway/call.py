@@ -16,6 +16,8 @@ from quorate.gateway.lines import LineWriter, split
 from quorate.gateway.routes import Route
 from quorate.interfaces import Loop, Timer
 from quorate.sched.budget import Budgets
+from quorate.sched.limit_actions import CANCELED
+from quorate.sched.limit_table import STREAMS
 from quorate.sched.limits import CONTROL_BACKLOG_BYTES, QUEUED_CALL_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job, Scheduler
 from quorate.wire import grpc
@@ -34,6 +36,11 @@ FROM_GRPC: Final = (b"Grpc-Metadata-Content-Type", b"application/grpc")
 
 # runtime.HTTPStatusFromCode, by gRPC code.
 HTTP_STATUS: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
+
+_TOO_MANY_KEPT: Final = RpcError(
+    errors.RESOURCE_EXHAUSTED,
+    f"etcdserver: more than {CONTROL_BACKLOG_BYTES} bytes of requests wait for a stream; see --max-concurrent-streams",
+)
 
 
 def refuse(reply: HttpReply, extra: list[Field], error: RpcError) -> None:
@@ -347,7 +354,8 @@ class GatewayCall(ServerCall):
         if self._kept:
             self._kept_bytes += QUEUED_CALL_BYTES + len(message)
             if self._kept_bytes > CONTROL_BACKLOG_BYTES:
-                self.fail(self._shared.stats.requests.reject(self.peer()))
+                self._shared.stats.actions.note(STREAMS, CANCELED, self.peer())
+                self.fail(_TOO_MANY_KEPT)
             else:
                 self._kept.append(lambda: self.take(message))
             return

@@ -123,7 +123,7 @@ STREAMS: Final = _declare(Limit(
     Value(limits.STREAMS_BASE, COUNT,
           "{}, and more for lasting streams while `requests` has room; or `--max-concurrent-streams`"),
     etcd="`--max-concurrent-streams`",
-    effect="Further calls wait in the client.",
+    effect="Further calls wait in the client. JSON calls wait only if the flag is set, and all of them share it.",
     remedy=f"Close unused watches, raise --max-concurrent-streams if it is set, or {_MORE_MEMORY}."))
 CONNECTIONS: Final = _declare(Limit(
     "connections", CAPACITY, "Client connections",
