@@ -42,12 +42,21 @@ class _Changes:
     """The records of a key range in revision order, from `first` to `last`.
 
     If the range has few keys, the index names their revisions. Otherwise the whole history is scanned, until skipping
-    the records of other keys has cost as much as looking up every key of the range would.
+    the records of other keys has cost as much as looking up every key of the range would. `skipped` of them were
+    skipped for the watcher's previous batches.
+
+    A long history is cut at fixed revisions, so that watchers that start at different ones share their later batches.
+    But one pass over the index finds the changes of any number of revisions. So after it, a quiet range is cut only
+    when it has enough rows.
     """
 
-    def __init__(self, history: StoreReader, key: bytes, end: bytes, first: int, step_cost: int) -> None:
+    def __init__(self, history: StoreReader, key: bytes, end: bytes, first: int, step_cost: int, skipped: int) -> None:
         self.cost = 0  # of the work so far
-        self.last = history.current_rev
+        self.last = self._current = history.current_rev
+        self.cut = False  # `last` is before the current revision
+        self._skipped = skipped
+        self._found = 0  # rows
+        self._enough = 1 + step_cost // _RECORD_COST // 2
         self._history = history
         self._rows = min(thresholds().watch_fetch_rows, step_cost)
         self._key = key
@@ -57,12 +66,19 @@ class _Changes:
         self._heap: list[tuple[bytes, bytes]] = []  # the next revision of each key
         keys = history.index.live.count(self._key, self._end) + history.index.dead.count(self._key, self._end)
         lag = self.last + 1 - first
-        self._skips_left = 0 if keys <= min(lag, step_cost // _RECORD_COST) else keys
-        # Long scans end at fixed revisions, so that watchers that start at different ones share their later batches.
-        self.cut = self._skips_left > 0 and lag > step_cost
-        if self.cut:
-            self.last = (first // step_cost + 1) * step_cost - 1
+        self._skips_left = 0 if keys <= min(lag, step_cost // _RECORD_COST) else max(keys - skipped, 1)
+        self._span = step_cost if self._skips_left > 0 and lag > step_cost else 0  # revisions between two cuts
+        self._cut_after(first)
         self._ahead = ReadAhead(history.loop, revision_key(self.last + 1, 0))
+
+    def _cut_after(self, main: int) -> None:
+        last = (main // self._span + 1) * self._span - 1 if self._span else self.last
+        if last < self.last:
+            self.last, self.cut = last, True
+
+    def skipped(self) -> int:
+        """Return the `skipped` of the next batch. Only the scans of a quiet range add up."""
+        return self._skipped if self.cut and self._skips_left > 0 and self._found < self._enough else 0
 
     def ready(self) -> bool:
         """Return False while the pages that a scan needs next are being read from the disk."""
@@ -80,12 +96,17 @@ class _Changes:
             main, sub = main_of(self._position), sub_of(self._position)
             for key in keys:
                 self._push(key, main, sub)
+            if self._span and len(self._heap) > self._span:  # this bounds its memory
+                self._cut_after(main_of(self._heap[0][0]))
             return []
-        if not self._heap:
+        if not self._heap or main_of(self._heap[0][0]) > self.last:
             return None
         revision, key = self._heap[0]
         record = self._history.lookup(revision)  # first, because it may raise NotResidentError
         heappop(self._heap)
+        self._found += 1
+        if self._found == self._enough:
+            self._cut_after(main_of(revision))
         self._push(key, main_of(revision), sub_of(revision) + 1)
         if revision < self._position:
             return []  # the last row of the scan: the position is just after it, at the same (main, sub)
@@ -124,17 +145,24 @@ class _Changes:
             else:
                 self._skips_left -= 1
                 self.cost += _SKIP_COST + len(record) // _BYTES_PER_COST
+        self._found += len(found)
+        self._skipped += len(rows) - len(found)
+        if self._skips_left <= 0 and self._position and self._found < self._enough:
+            self.last, self.cut = self._current, False
         return found
 
 
 class Batch:
     """The events of the revisions from `first` to before `next`; `next` is 0 until the batch is complete."""
 
-    def __init__(self, history: StoreReader, identity: _Identity, step_cost: int, part_bytes: int) -> None:
+    def __init__(
+        self, history: StoreReader, identity: _Identity, step_cost: int, part_bytes: int, skipped: int
+    ) -> None:
         self._key, self._end, self.first, self._prev_kv, self._no_put, self._no_delete, _ = identity
         self.next = 0
         self.full = False  # it has ended at a limit, so a new batch from `first` would not be longer
         self.large = False
+        self.skipped = skipped  # see `_Changes`; once the batch is complete, this is for the next one
         self.delayed = False  # it has waited for the budget
         self.allocation = Allocation(0)
         self._history = history
@@ -148,7 +176,7 @@ class Batch:
         self.allocation.grow(-self.allocation.size)
         self.parts = EventJoiner(self._part_bytes, self.allocation)
         self.events = 0
-        self._changes = _Changes(self._history, self._key, self._end, self.first, self._step_cost)
+        self._changes = _Changes(self._history, self._key, self._end, self.first, self._step_cost, self.skipped)
         self._rows: list[tuple[bytes, bytes, bytes]] = []  # fetched and not yet encoded, the next one last
         self._revisions = 0  # that have events
         self._rev = 0  # the last of them,
@@ -234,6 +262,7 @@ class Batch:
 
     def _finish(self, after: int, full: bool) -> None:
         self.next, self.full = after, full or self.large
+        self.skipped = self._changes.skipped()
         self._rows = []
         self.parts.join()
 
@@ -261,7 +290,8 @@ class Batches:
         # A complete batch must cover half of the lag, or a watcher could follow another one's short batches forever.
         middle = (first + self._history.current_rev) // 2
         if batch is None or (0 < batch.next <= middle and not batch.full):
-            batch = self._batches[identity] = Batch(self._history, identity, self._step_cost, self._part_bytes)
+            batch = Batch(self._history, identity, self._step_cost, self._part_bytes, watcher.skipped)
+            self._batches[identity] = batch
             batch.prefetcher.window = self._window
         batch.allocation.on_release = partial(self._released, identity, batch)
         batch.allocation.keep(self._budgets.unsent)

@@ -443,7 +443,7 @@ class WatchStream(Job):
             return cost
         self._waiting = 0
         self._batch = None
-        watcher.min_rev = batch.next
+        watcher.min_rev, watcher.skipped = batch.next, batch.skipped
         if not self._sync(watcher):
             self.unsynced.move_to_end(watcher.watch_id)
         if batch.events:

@@ -79,6 +79,7 @@ class Watcher:
         self.no_delete = FILTER_NO_DELETE in filters
         self.prev_kv = prev_kv
         self.state = UNSYNCED
+        self.skipped = 0  # records of other keys that its catch-up has scanned; see `catch_up`
         self.waiting_ns = 0  # since when it waits for the budget `watch_revisions`; see `WatchStream._waits_for`
         self.pending: list[bytes] = []  # its events that the hub has yet to send,
         self.first_rev = 0  # and the revisions of the first
