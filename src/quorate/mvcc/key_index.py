@@ -352,12 +352,19 @@ class KeyIndex:
         result.append((entry.main, entry.sub, entry.dead))
         return result
 
-    def page_at(self, start: bytes, end: bytes, rev: int, limit: int) -> list[bytes]:
+    def page_at(
+        self, start: bytes, end: bytes, rev: int, limit: int, found_keys: list[bytes] | None = None
+    ) -> list[bytes]:
         """Return the bucket keys of the first `limit` records that [start, end) has at `rev`; 0 means all."""
-        return self.part_at(start, end, rev, limit, _ALL)[0]
+        return self.part_at(start, end, rev, limit, _ALL, found_keys)[0]
 
-    def part_at(self, start: bytes, end: bytes, rev: int, limit: int, looks: int) -> tuple[list[bytes], bytes]:
-        """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
+    def part_at(
+        self, start: bytes, end: bytes, rev: int, limit: int, looks: int, found_keys: list[bytes] | None = None
+    ) -> tuple[list[bytes], bytes]:
+        """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end.
+
+        The keys that it finds are appended to `found_keys`.
+        """
         found: list[bytes] = []
         step_max = thresholds().index_walk_keys
         step = min(limit, step_max) if limit > 0 else step_max
@@ -368,6 +375,8 @@ class KeyIndex:
                 main, sub = self.at(key, rev)
                 if main:
                     found.append(revision_key(main, sub))
+                    if found_keys is not None:
+                        found_keys.append(key)
                     if len(found) == limit:
                         return found, key + b"\x00"
             if len(keys) < step:

@@ -131,8 +131,9 @@ class StoreReader:
         step = 1
         # Only the keys of each step are looked up, because a page of large records ends long before `limit`.
         while step > 0 and index.looked < last_look:
-            found, start = index.part_at(start, end, rev, step, last_look - index.looked)
-            records += self._records(found)
+            keys: list[bytes] = []
+            found, start = index.part_at(start, end, rev, step, last_look - index.looked, keys)
+            records += self._records_at(keys, found, rev)
             if not start:
                 break
             step = min(self._next_step(len(records), self.read_bytes - before), limit - len(records))
@@ -144,7 +145,9 @@ class StoreReader:
         The keys must have existed at `rev`, which must not be compacted.
         """
         found = self.revisions_at(keys, rev)
-        return self._within_a_page(len(found), lambda first, last: self._records(found[first:last]))
+        return self._within_a_page(
+            len(found), lambda first, last: self._records_at(keys[first:last], found[first:last], rev)
+        )
 
     def some_records(self, keys: list[bytes], keep: bool = False) -> list[bytes]:
         """Return the current records for a prefix of `keys`, which must exist, up to about `page_bytes`."""
@@ -184,8 +187,9 @@ class StoreReader:
         if not present:
             if count_only:
                 return RangeResult([], index.count_at(key, end, rev), now)
-            found = index.page_at(key, end, rev, limit)
-            records = self._records(found)
+            keys: list[bytes] = []
+            found = index.page_at(key, end, rev, limit, keys)
+            records = self._records_at(keys, found, rev)
             count = index.count_at(key, end, rev) if 0 < limit <= len(found) else len(found)
             return RangeResult(records, count, now)
         if count_only:
@@ -239,6 +243,24 @@ class StoreReader:
                 records[place] = stored
                 if keep and len(stored) <= thresholds().cached_record_bytes:
                     cache.add(keys[place], stored)
+        return records
+
+    def _records_at(self, keys: list[bytes], revisions: list[bytes], rev: int) -> list[bytes]:
+        """Return the records that keys have at `rev`, given their bucket keys. The cache serves the unchanged ones."""
+        cache, index = self.cache, self.index
+        records = [b""] * len(keys)
+        size = 0
+        for place, key in enumerate(keys):
+            record = cache.get(key)
+            if record is not None and index.head(key)[1] <= rev:
+                records[place] = record
+                size += len(record)
+        if size == 0:
+            return self._records(revisions)
+        self.read_bytes += size
+        missing = [place for place, each in enumerate(records) if not each]
+        for place, stored in zip(missing, self._records([revisions[each] for each in missing]), strict=True):
+            records[place] = stored
         return records
 
     def _records(self, revisions: list[bytes]) -> list[bytes]:

@@ -417,3 +417,27 @@ def test_record_inconsistent_with_key_history_raises_corrupt_error_at_startup() 
         content.put(b"key", revision_key(main, 0), record)
         with pytest.raises(CorruptError, match="does not fit its key's history"):
             Member(content=content)
+
+
+def test_list_at_an_old_revision_reads_only_changed_and_uncached_keys_from_the_database() -> None:
+    keys = [b"k%02d" % number for number in range(20)]
+    cached, plain = Member(), Member(StoreOptions(cache_bytes=0))
+    for member in (cached, plain):
+        for key in keys:
+            member.store.put(key, b"old", 0, False)
+        member.store.put(keys[3], b"new", 0, False)
+        txn = member.store.begin()
+        txn.delete_range(keys[5], b"", False)
+        txn.put(b"k10a", b"new", 0, False)
+        txn.end()
+    for key in [*keys[1:], b"k10a"]:
+        cached.store.current_record(key)
+    for read in (
+        lambda store: store.page_at(b"k", b"l", 21, 100, 100)[0],
+        lambda store: store.some_records_at(keys, 21),
+        lambda store: store.read_range(b"k", b"l", 21, 0, False, store.current_rev).kvs,
+    ):
+        before = cached.backend.rows_read
+        records = read(cached.store)
+        assert (len(records), cached.backend.rows_read - before) == (20, 3)
+        assert records == read(plain.store)
