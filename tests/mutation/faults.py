@@ -597,7 +597,7 @@ HISTORY: Final = (
         "compaction-under-readers",
         "A compaction deletes revisions that a long range read still needs.",
         Suite("tests/unit/server/test_long_reads.py -k one_revision"),
-        (Edit("mvcc/compaction.py", "self._pins.hold(job.rev, now_ns - job.due_ns)", "False"),),
+        (Edit("mvcc/compaction.py", "self._pins.hold(job.rev, now_ns - job.due_ns, job.urgent)", "False"),),
     ),
     Fault(
         "old-reads-off-by-one",

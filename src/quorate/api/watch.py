@@ -166,6 +166,7 @@ class _WatchCall(WatchSink):
         self._like_etcds_proxy = True  # every watch so far had prev_kv and progress_notify
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
+        self._stream.pin.for_backup = call.as_root()
         self._watches: dict[int, _Watch] = {}
         self._compacted: set[int] = set()  # the IDs of those that have ended, and wait for the client's cancel
         self._half_closed = False

@@ -43,7 +43,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.pins import Pins, ScannedRevision
 from quorate.mvcc.record import key_and_value_length_in, key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_in, revision_key, sub_of
-from quorate.sched.limits import ITERATION_NS
+from quorate.sched.limits import ITERATION_NS, STALLED_WATCH_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
@@ -111,6 +111,8 @@ class _Job:
         self.hasher: RevisionHasher | None = None
         self.keeps_any = False  # see `KeyIndex.any_kept`
         self.due_ns = loop.monotonic_ns()  # when it was scheduled
+        self.urgent = False  # see `pins`
+        self.delayed = False  # it has waited for a reader, or behind a compaction that did
         self.started_ns = 0
         self.index_ns = 0  # time spent deciding what to keep
 
@@ -136,6 +138,7 @@ class Compactor:
         self._pins = pins
         self._jobs: list[_Job] = []
         self._timer: Timer | None = None
+        self._held = False  # the last step had to wait, and for longer than an urgent compaction waits for watchers
         self._armed = False  # a step is scheduled, directly or by the timer
 
     def schedule(
@@ -152,6 +155,18 @@ class Compactor:
     def busy(self) -> bool:
         """Return whether a compaction is in progress."""
         return bool(self._jobs)
+
+    def hurry(self) -> None:
+        """Make the scheduled compactions urgent: they stop waiting for slow watchers."""
+        for job in self._jobs:
+            job.urgent = True
+        self._held = False  # until the next step shows otherwise
+
+    def is_catching_up(self) -> bool:
+        """Return whether urgent compactions have been delayed, and nothing holds them up for long any more."""
+        if not any(job.urgent and job.delayed for job in self._jobs):
+            return False
+        return not self._held
 
     def abandon(self) -> None:
         """Drop all compactions and call their callbacks, because the backend is being replaced."""
@@ -184,7 +199,11 @@ class Compactor:
         if not self._jobs or self._jobs[0].waiting:
             return
         job, now_ns = self._jobs[0], self._loop.monotonic_ns()
-        if self._pins.hold(job.rev, now_ns - job.due_ns) or self._waits_for_views(job.backend):
+        held = self._pins.hold(job.rev, now_ns - job.due_ns, job.urgent) or self._waits_for_views(job.backend)
+        self._held = held and now_ns - job.due_ns >= STALLED_WATCH_NS
+        if held:
+            for each in self._jobs:
+                each.delayed = True
             self._arm(max(self._sleep_ns, _PIN_POLL_NS))
         else:
             try:

@@ -1,13 +1,15 @@
 """Pinned revisions: a compaction delays its deletions while a reader still needs them.
 
-It waits for COMPACTION_WAIT_NS at most. A reader that has not finished by then fails as compacted.
+It waits for COMPACTION_WAIT_NS at most. A reader that has not finished by then reads its rest into memory, or fails as
+compacted. A compaction that a client waits for is *urgent*. It gives watchers only STALLED_WATCH_NS, which is enough
+for those that lag just because of a burst.
 """
 
 from __future__ import annotations
 
 from mypy_extensions import mypyc_attr
 
-from quorate.sched.limits import COMPACTION_WAIT_NS
+from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS
 
 
 @mypyc_attr(acyclic=True)
@@ -30,6 +32,14 @@ class Pin:
 
     def on_compaction_waiting(self) -> None:
         """Called repeatedly while a compaction waits for this pin."""
+
+    def yields(self) -> bool:
+        """Return whether an urgent compaction stops waiting for this pin early."""
+        return False
+
+    def on_overdue(self) -> bool:
+        """Called repeatedly once the wait is over. Return True while the reader finishes without its client."""
+        return False
 
     def on_evicted(self) -> None:
         """Called when a compaction stops waiting for this pin."""
@@ -81,7 +91,7 @@ class Pins:
     def __len__(self) -> int:
         return len(self._pins)
 
-    def hold(self, rev: int, waited_ns: int) -> bool:
+    def hold(self, rev: int, waited_ns: int, urgent: bool = False) -> bool:
         """Return whether a compaction at `rev`, which has waited for `waited_ns`, must keep delaying its deletions."""
         if min(self.hashing, default=rev) < rev:
             return True
@@ -89,7 +99,13 @@ class Pins:
         for pin in asked:
             pin.on_compaction_waiting()  # which may move or remove it
         older = [pin for pin in asked if pin.rev < rev and pin in self._pins]
-        if older and waited_ns < COMPACTION_WAIT_NS:
+        if waited_ns >= COMPACTION_WAIT_NS:
+            awaited = [pin for pin in older if pin.on_overdue()]
+        elif urgent and waited_ns >= STALLED_WATCH_NS:
+            awaited = [pin for pin in older if not pin.yields()]
+        else:
+            awaited = older
+        if awaited:
             return True
         for pin in older:
             self.remove(pin)

@@ -380,7 +380,7 @@ class Server(RaftEvents):
 
     def defragment(self, done: Callable[[Exception | None], None]) -> None:
         """Defragment the database while the member keeps serving, and call `done`."""
-        DefragmentRun(self._components, self.quota, done).start()
+        DefragmentRun(self._components, self.quota, done).start_after_compactions()
 
     def long_reads(self) -> int:
         """Return the number of long operations in progress. Watchers are excluded: they can lag indefinitely."""

@@ -19,6 +19,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.server.shared.transport import Transport
+from quorate.wire.rpc import Router
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import MS, member_loop
 from tests.support.node import Answer, ClusterHost
@@ -110,6 +111,7 @@ class SimulatedCluster:
         self.advance = advance
         self.servers: dict[int, Server] = {}
         self.components: dict[int, ServerComponents] = {}
+        self.routers: dict[int, Router] = {}
         self.disks: dict[str, SimDisk] = {name: SimDisk(number) for number, name in enumerate(NAMES)}
         self.isolated: set[int] = set()
         self.linked_since_ns = 1
@@ -129,6 +131,7 @@ class SimulatedCluster:
         server = assembly.load()
         self.servers[server.member_id] = server
         self.components[server.member_id] = host.components
+        self.routers[server.member_id] = assembly.router
         assembly.run(server)
         return server
 

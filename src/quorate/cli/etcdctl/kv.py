@@ -174,6 +174,5 @@ def compaction(context: Context) -> None:
         revision = parse_int64(context.args[0], 10)
     except ValueError as error:
         raise ExitError(ERROR, str(error)) from None
-    physical = context.on("physical")
-    context.call(methods.COMPACT, pb.CompactionRequest(revision=revision, physical=physical), limited=not physical)
+    context.call(methods.COMPACT, pb.CompactionRequest(revision=revision, physical=context.on("physical")))
     context.print(f"compacted revision {revision}\n")

@@ -474,12 +474,16 @@ class _StreamPin(Pin):
 
     def __init__(self, hub: WatchHub, sink: WatchSink, unsynced: OrderedDict[int, Watcher]) -> None:
         super().__init__(_STALE)
+        self.for_backup = False  # the stream belongs to the member's backup agent
         self._hub = hub
         self.sink = sink
         self._unsynced = unsynced
         self._waiting_bytes = 0  # in the sink when a compaction last asked,
         self._asked_ns = 0  # and when that was
         self._read_ns = 0  # when the client was last seen to read
+
+    def yields(self) -> bool:
+        return not self.for_backup
 
     def renew(self) -> None:
         self.rev = _STALE

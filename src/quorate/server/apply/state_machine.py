@@ -234,6 +234,8 @@ class StateMachine:
         if self._alarms.corrupt:
             raise CORRUPT
         self._store.compact(request.revision, deleted)
+        if request.physical:
+            self._store.compactor.hurry()
         self._store.counts.ranges += 1  # etcd reads a key to get the revision for its response
         return self._headers.header(self._store.current_rev)
 

@@ -2,6 +2,9 @@
 
 etcd applies nothing while it copies. Quorate does, so the new file holds what was written meanwhile, and the pages of
 what was compacted meanwhile. If those leave no room below the quota, the database is copied again.
+
+etcd's compactions never wait for watchers. So an operator's defragmentation ends that wait, and lets the delayed
+compactions finish before it copies. It does not wait for one that a long read, the backup agent or a view holds up.
 """
 
 from __future__ import annotations
@@ -31,6 +34,25 @@ class DefragmentRun:
         self._deleted = 0  # the compactor's `bytes_deleted` when the latest copy began
         self._compact_rev = 0  # when it ended
         self._error: Exception | None = None
+
+    def start_after_compactions(self) -> None:
+        """Start once the compactions that have waited for slow watchers are finished."""
+        self._components.store.compactor.hurry()
+        self._await_compactions()
+
+    def _await_compactions(self) -> None:
+        components = self._components
+        if not components.store.compactor.is_catching_up():
+            self.start()
+        else:
+            components.loop.later(_POLL_NS, self._check_again)
+
+    def _check_again(self) -> None:
+        state = self._components.state
+        if state.is_stopping():
+            self._done(state.stop_error())
+        else:
+            self._await_compactions()
 
     def start(self) -> None:
         self._quota.defragmentations += 1
