@@ -90,7 +90,7 @@ class LeaseService:
                 keys = view.keys
             server.reads.responses.send(call, [server.current_header(), response.SerializeToString(), *keys])
 
-        server.leasing.time_to_live(request.ID, request.keys, call.peer(), call.guarded(then))
+        server.leasing.time_to_live(request.ID, request.keys, call.peer(), call.guarded(then), call.is_canceled)
 
     def leases(self, call: ServerCall, _: pb.LeaseLeasesRequest) -> None:
         self._server.leasing.all_leases(call)

@@ -179,12 +179,14 @@ def test_txn_response_counts_against_memory_limit_until_client_reads_it() -> Non
     for call, _, _ in calls:
         node.server.reads.txn(request, call)
         node.loop.advance(SECOND)
-    assert [reply.written[0] for _, reply, _ in calls] == [200, 200, 429, 429, 429]
-    assert len(node.server.store.pins) == 0
+    assert [reply.written[:1] for _, reply, _ in calls] == [[200], [200], [], [], []]
     calls[0][0].lost()
-    while not calls[1][0].ended:
-        calls[1][1].read()
-        node.loop.advance(MS)
+    for call, reply, _ in calls[1:]:
+        while not call.ended:
+            reply.read()
+            node.loop.advance(MS)
+        assert reply.written[0] == 200
+    assert len(node.server.store.pins) == 0
     node.loop.advance(SECOND)
     assert node.server.reads.responses.memory.used == 0
 

@@ -360,7 +360,7 @@ class FakeServer(Server):
 
     all_leases = Leasing.all_leases
 
-    def time_to_live(self, lease_id, keys, client, then):
+    def time_to_live(self, lease_id, keys, client, then, _canceled):
         lease = self.lessor.lookup(lease_id)
         view = None
         if lease is not None:

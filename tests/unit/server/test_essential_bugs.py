@@ -62,9 +62,10 @@ def test_bug_while_leases_are_listed_fails_only_that_request():
     job = ListJob(
         node.loop.supervisor,
         "client",
-        node.server.budgets.responses,
-        map(bug, [1]),
+        node.server.reads.responses.queue,
+        lambda: map(bug, [1]),
         lambda _, error: ended.append(error.text),
+        bool,
     )
     node.loop.scheduler.add(job)
     node.put(b"key", b"value")

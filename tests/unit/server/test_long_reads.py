@@ -20,13 +20,14 @@ from quorate.proto.rpc_pb2 import (
     RequestOp,
     TxnRequest,
 )
+from quorate.sched.thresholds import thresholds
 from quorate.server.kv.range_scan import RangeScan
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.schema import LEASE, lease_key
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Node, interpreted_only
 from tests.unit.mvcc.fakes import Member
-from tests.unit.server.readers import Reader, filled
+from tests.unit.server.readers import Reader, filled, limit_actions
 
 
 @pytest.mark.parametrize("memory", [1_000, 100_000])
@@ -81,6 +82,55 @@ def test_stalled_reader_delays_compaction_only_for_a_limited_time() -> None:
     assert not node.server.store.compactor.busy()
     reader.read_all(node)
     assert reader.error is COMPACTED
+    assert limit_actions(node) == {("compaction_wait", "canceled"): (1, "a:1")}
+
+
+@pytest.mark.parametrize("needs_length", [True, False])
+@pytest.mark.parametrize("fields", [{}, {"limit": 250}, {"revision": 280}])
+def test_rest_of_a_slow_range_is_buffered_when_a_compaction_stops_waiting(
+    monkeypatch: pytest.MonkeyPatch, needs_length: bool, fields: dict[str, int]
+) -> None:
+    monkeypatch.setattr(thresholds(), "range_kept_bytes", 500)
+    node, reader = filled(), Reader(needs_length)
+    request = RangeRequest(key=b"k", range_end=b"l", **fields)  # type: ignore[arg-type]
+    expected, memory = node.server.applier.machine.range(request), node.server.budgets.responses
+    node.server.reads.range(request, reader)
+    node.delete(b"k", b"l")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(59 * SECOND)
+    assert node.server.store.compactor.busy()
+    assert memory.used <= 500
+    node.loop.advance(2 * SECOND)
+    assert not node.server.store.compactor.busy()
+    assert memory.used > 4_000
+    reader.read_all(node)
+    assert reader.received == expected
+    assert (memory.used, len(node.server.store.pins)) == (0, 0)
+
+
+def test_range_that_has_sent_nothing_starts_again_when_a_compaction_stops_waiting() -> None:
+    node, reader = filled(), Reader()
+    request = RangeRequest(key=b"k", range_end=b"l")
+    reader.backpressured = lambda: True  # type: ignore[method-assign]
+    node.server.reads.range(request, reader)
+    node.delete(b"k0100")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(61 * SECOND)
+    assert not node.server.store.compactor.busy()
+    del reader.backpressured
+    reader.read_all(node)
+    assert reader.received == node.server.applier.machine.range(request)
+
+
+def test_range_that_is_buffered_completely_does_not_delay_a_compaction() -> None:
+    node, reader = filled(), Reader()
+    node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), reader)
+    node.delete(b"k", b"l")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(SECOND)
+    assert not node.server.store.compactor.busy()
+    reader.read_all(node)
+    assert len(RangeResponse.FromString(reader.received).kvs) == 300
 
 
 def test_disconnected_reader_releases_memory_and_unblocks_compaction() -> None:
@@ -137,7 +187,7 @@ def test_txn_that_scans_many_keys_without_results_yields_to_the_event_loop() -> 
 
 
 def test_fully_buffered_responses_are_limited_by_the_memory_budget() -> None:
-    node = filled(max_response_memory_bytes=28_000)
+    node = filled(max_response_memory_bytes=16_000)
     whole = RangeRequest(key=b"k", range_end=b"l", sort_target=RangeRequest.SortTarget.VALUE)
     reader = Reader()
     node.server.reads.range(whole, reader)
@@ -146,14 +196,12 @@ def test_fully_buffered_responses_are_limited_by_the_memory_budget() -> None:
     request = TxnRequest(success=[RequestOp(request_range=whole)])
     node.server.reads.txn(request, other)
     node.loop.advance(SECOND)
-    assert other.error is not None
-    assert other.error.code == RESOURCE_EXHAUSTED
+    assert (other.ended, other.length) == (False, -1), "the second read waits"
+    assert node.server.budgets.responses.used <= 16_000
     reader.read_all(node)
     assert len(RangeResponse.FromString(reader.received).kvs) == 300
-    again = Reader()
-    node.server.reads.txn(request, again)
-    again.read_all(node)
-    assert again.error is None
+    other.read_all(node)
+    assert other.received == node.read_txn(request)
 
 
 def test_small_responses_succeed_when_the_response_memory_budget_is_exhausted() -> None:
@@ -193,6 +241,7 @@ def test_sort_buffer_is_limited_by_the_memory_budget(in_txn: bool, limit: int) -
         assert node.loop.step()
     assert reader.error is not None
     assert reader.error.code == RESOURCE_EXHAUSTED
+    assert limit_actions(node) == {("responses", "refused"): (1, "a:1")}
     assert steps < 10, "the request must be rejected before all keys are read"
     assert node.server.reads.responses.memory.used == 0
 
@@ -208,7 +257,7 @@ def test_lease_and_lease_key_lists_are_limited_by_the_memory_budget(list_keys: b
             node.put(b"%02d" % number + b"k" * 50_000, b"", lease=7)
     else:
         for number in range(60_000):
-            node.server.lessor.grant(1 << 62 | number, 600, 0)
+            node.server.lessor.grant(1 << 62 | number, 600, node.loop.monotonic_ns())
     readers = [Reader(name=f"client:{number}") for number in range(10)]
     for reader in readers:
         if list_keys:
@@ -221,13 +270,15 @@ def test_lease_and_lease_key_lists_are_limited_by_the_memory_budget(list_keys: b
         node.loop.step()
         held = max(held, memory.used)
     assert 2 << 20 < held <= 4 << 20
-    refused = [reader.error for reader in readers if reader.error is not None]
-    assert 0 < len(refused) < 10
-    assert {error.code for error in refused} == {RESOURCE_EXHAUSTED}
+    assert 0 < sum(reader.length < 0 for reader in readers) < 10, "some lists wait"
+    while not all(reader.ended for reader in readers):
+        for reader in readers:
+            reader.read()
+        node.loop.advance(MS)
+        assert memory.used <= 4 << 20
     for reader in readers:
-        reader.read_all(node)
-        if reader.error is None:
-            assert reader.length == len(reader.received) > 700_000
+        assert reader.error is None
+        assert reader.length == len(reader.received) > 700_000
     assert memory.used == 0
 
 

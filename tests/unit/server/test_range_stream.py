@@ -23,7 +23,7 @@ from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Node, interpreted_only
-from tests.unit.server.readers import StreamReader, filled
+from tests.unit.server.readers import StreamReader, filled, limit_actions
 
 ALL = RangeRequest(key=b"k", range_end=b"l")
 
@@ -152,6 +152,7 @@ def test_stalled_stream_delays_compaction_only_for_a_limited_time() -> None:
     assert not node.server.store.compactor.busy()
     reader.read_all(node)
     assert reader.error is COMPACTED
+    assert limit_actions(node) == {("compaction_wait", "canceled"): (1, "a:1")}
 
 
 def test_disconnected_stream_releases_memory_and_unblocks_compaction() -> None:

@@ -354,20 +354,22 @@ class Leasing:
 
     # -- Queries
 
-    def time_to_live(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
+    def time_to_live(
+        self, lease_id: int, keys: bool, client: str, then: LookupCallback, canceled: Callable[[], bool] = bool
+    ) -> None:
         """Look up a lease, locally or at the leader. The view is None if the lease does not exist."""
         fail = partial(then, None)
 
         def verified() -> None:
             if self._lessor.is_primary() and self._raft.leads_now():
-                self._look_up(lease_id, keys, client, then)
+                self._look_up(lease_id, keys, client, then, canceled)
             else:
                 self._leader_requests.retry(request)
 
         def here() -> None:
             complete = self._applier.applied_index >= self._raft.committed_index
             if self._is_trusted() and complete:
-                self._look_up(lease_id, keys, client, then)
+                self._look_up(lease_id, keys, client, then, canceled)
             else:
                 self._reads.when_current(verified, fail)
 
@@ -382,7 +384,9 @@ class Leasing:
         request = LeaderRequest(here, there, fail)
         self._leader_requests.ask(request)
 
-    def _look_up(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
+    def _look_up(
+        self, lease_id: int, keys: bool, client: str, then: LookupCallback, canceled: Callable[[], bool]
+    ) -> None:
         """Answer from the primary lessor."""
         lease = self._lessor.lookup(lease_id)
         if lease is None:
@@ -398,9 +402,8 @@ class Leasing:
             then(found, error)
 
         if keys and lease.keys:
-            self._loop.scheduler.add(
-                ListJob(self._loop.supervisor, client, self._responses.memory, key_fields(lease), listed)
-            )
+            begin, queue = partial(key_fields, lease), self._responses.queue
+            self._loop.scheduler.add(ListJob(self._loop.supervisor, client, queue, begin, listed, canceled))
         else:
             then(found, None)
 
@@ -416,8 +419,8 @@ class Leasing:
             else:
                 self._responses.send(call, [self._applier.machine.current_header(), *statuses])
 
-        leases = status_fields(self._lessor, refusal)
-        self._loop.scheduler.add(ListJob(self._loop.supervisor, call.peer(), self._responses.memory, leases, listed))
+        begin, queue = partial(status_fields, self._lessor, refusal), self._responses.queue
+        self._loop.scheduler.add(ListJob(self._loop.supervisor, call.peer(), queue, begin, listed, call.is_canceled))
 
 
 class _Renewal:

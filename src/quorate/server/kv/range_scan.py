@@ -55,7 +55,7 @@ class RangeScan:
         self._bare = selection.keys_only and selection.target != VALUE  # values are not needed, even to sort
         self._limit = max(selection.limit, 0)
         self._fetch = selection.fetch_limit()  # 0 = all
-        self._part_rows = part_rows
+        self.part_rows = part_rows
         few = 0 < selection.limit <= thresholds().range_rows
         self._best = Best(selection) if few and selection.by_index() and not selection.keys_only else None
         self._few = False
@@ -82,6 +82,10 @@ class RangeScan:
         self._cursor.close()
         self._runs = []
         self._merged = None
+
+    def read_rev(self) -> int:
+        """Return the revision that is read, which may be older than `rev`."""
+        return self._cursor.rev
 
     def work(self) -> int:
         """Return the approximate work of all steps so far, in units of one record read."""
@@ -112,7 +116,7 @@ class RangeScan:
     def step(self) -> list[bytes]:
         """Return the next records of the response. The list may be empty before the scan is finished."""
         if self._counting:
-            self._read += self._cursor.skip(self._part_rows)
+            self._read += self._cursor.skip(self.part_rows)
             if self._cursor.finished:
                 self._finish(self._read)
             return []
@@ -123,7 +127,7 @@ class RangeScan:
             return self._pick(self._best)
         if self._merged is not None:
             return self._next_merged(self._merged)
-        part = min(self._part_rows, thresholds().range_first_rows) if self._few else self._part_rows
+        part = min(self.part_rows, thresholds().range_first_rows) if self._few else self.part_rows
         self._few = False
         wanted = min(part, self._fetch - self._read) if self._fetch else part
         records = self._cursor.step(wanted, self._bare, part)
@@ -155,7 +159,7 @@ class RangeScan:
         """Select keys from the index, and then read their records."""
         cursor = self._cursor
         if not cursor.finished:
-            self._read += cursor.offer(best, self._part_rows)
+            self._read += cursor.offer(best, self.part_rows)
             return []
         keys = best.keys()
         records = cursor.records(keys[self._given :])
@@ -187,8 +191,8 @@ class RangeScan:
             self._runs = []
 
     def _next_merged(self, merged: Iterator[Row]) -> list[bytes]:
-        records = [row[1] for row in islice(merged, self._part_rows)]
-        if len(records) < self._part_rows:
+        records = [row[1] for row in islice(merged, self.part_rows)]
+        if len(records) < self.part_rows:
             self._merged = None
             self._count()
         if self._selection.keys_only and not self._bare:

@@ -23,7 +23,7 @@ from operator import itemgetter
 from typing import Final
 
 from quorate.base.protowire import varint
-from quorate.errors import RpcError
+from quorate.errors import COMPACTED, RpcError
 from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.record import only_key_and_revisions, without_value
 from quorate.mvcc.select import KEY, VALUE, Row, Selection
@@ -169,6 +169,8 @@ class RangeStream(Job):
                 cursor.prefetcher.prefetch(partial(self._shared.loop.scheduler.add, self))
                 return DONE
         except RpcError as error:
+            if error is COMPACTED:
+                self._shared.outlived(self.client)
             self._fail(error)
             return DONE
         call.sends(self._shared.loop.monotonic_ns())
@@ -239,6 +241,7 @@ class RangeStream(Job):
         memory = self._shared.memory
         if size > thresholds().range_kept_bytes or not memory.take(self.client, more, memory.limit // RESPONSES_SHARES):
             return False
+        self._shared.queue.sending(self.client, self._call)
         self._held += more
         return True
 
@@ -250,6 +253,7 @@ class RangeStream(Job):
         self._full = False
         if self._held > 0:
             self._shared.memory.release(self.client, self._held)
+            self._shared.queue.sent(self.client, self._call)
         self._held = 0
 
     # Sending

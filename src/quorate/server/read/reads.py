@@ -12,9 +12,10 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from quorate.base.protowire import varint
-from quorate.errors import RpcError, is_fatal
+from quorate.errors import COMPACTED, RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
 from quorate.mvcc.index_cursor import IndexCursor
+from quorate.mvcc.pins import Pin
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
 from quorate.sched.limits import CLIENT_SLICE_NS
@@ -64,7 +65,7 @@ class Reads:
         self._loop = components.loop
         self._stats = components.stats
         self._ticks = components.ticks
-        self._lessor = components.lessor
+        self.lessor = components.lessor
         self._raft = raft
         self._state = components.state
         self._waiting = raft.reads
@@ -210,7 +211,7 @@ class Reads:
             return
         started_ns = self._loop.monotonic_ns()
         done.runs(started_ns)
-        job = _TxnJob(self, request, done, arrived_ns or started_ns, started_ns, Check(self.store, self._lessor))
+        job = _TxnJob(self, request, done, arrived_ns or started_ns, started_ns, Check(self.store, self.lessor))
         try:
             job.plan()
         except RpcError as error:
@@ -219,6 +220,20 @@ class Reads:
             done.fail(error)
             return
         job.begin()
+
+
+class _RestPin(Pin):
+    """Tells a range that waits for its client when a compaction cannot wait any longer."""
+
+    def __init__(self, rev: int, job: Response) -> None:
+        super().__init__(rev)
+        self.overdue = False
+        self._job = job
+
+    def on_overdue(self) -> bool:
+        self.overdue = True
+        self._job.resume()
+        return True
 
 
 class _RangeJob(Response):
@@ -234,7 +249,9 @@ class _RangeJob(Response):
         scan: RangeScan,
     ) -> None:
         super().__init__(reads.responses, request, done, arrived_ns, started_ns)
+        self._reads = reads
         self._scan = scan
+        self._pin: _RestPin | None = None
         self._left: Position | None = None  # where the buffered records end, if the rest must be read again
         self.add(reads.headers.header(scan.rev))
 
@@ -242,11 +259,28 @@ class _RangeJob(Response):
         return self._scan.prefetcher
 
     def pause(self) -> None:
-        self._scan.pause()
+        if not self._scan.finished:
+            self._scan.pause()
 
     def close(self) -> None:
         super().close()
+        self._close_scan()
+
+    def _close_scan(self) -> None:
         self._scan.close()
+        if self._pin is not None:
+            self._reads.store.pins.remove(self._pin)
+            self._pin = None
+
+    def restart(self) -> None:
+        reads, request = self._reads, cast(RangeRequest, self.request)
+        refused = reads.authorizer.read_error(self.done, request.key, request.range_end)
+        if refused is not None:
+            raise refused
+        self._scan = RangeScan(reads.store, request, self._scan.part_rows)
+        self._left = None
+        self.whole = True
+        self.add(reads.headers.header(self._scan.rev))
 
     def gather(self) -> bool:
         scan = self._scan
@@ -266,6 +300,8 @@ class _RangeJob(Response):
         end = range_end_fields(scan.more, scan.count)
         if self._left is None:
             self.add(end)
+            if self.length > self.portion:
+                scan.close()  # a client that reads the response slowly must not delay a compaction
         else:
             self.length += len(end)
             self.whole = False
@@ -297,7 +333,26 @@ class _RangeJob(Response):
         fields = kvs_fields(scan.step())
         if scan.finished:
             fields += range_end_fields(scan.more, scan.count)
+            self._close_scan()
         return fields
+
+    def read_ahead(self, call: ServerCall) -> bool:
+        """Buffer the next records if a compaction is overdue. Raises COMPACTED if they do not fit the budget."""
+        pin = self._pin
+        if self._scan.finished:
+            self._close_scan()
+            return False
+        if pin is None:
+            pin = self._pin = _RestPin(self._scan.read_rev(), self)
+            self._reads.store.pins.put(pin)
+        if not pin.overdue:
+            return False
+        fields = self.rest() or b""
+        if not self.try_charge(len(fields), self.shared.memory.limit, borrow=True):
+            raise COMPACTED.with_traceback(None)
+        self.parts.append(fields)
+        self.shared.queue.sending(self.client, call)
+        return True
 
 
 class _TxnJob(Response):
@@ -344,6 +399,16 @@ class _TxnJob(Response):
             self._reader(read).close()
         self._ranges.clear()
         self._fields = []
+
+    def restart(self) -> None:
+        reads, request = self._reads, cast(TxnRequest, self.request)
+        refused = reads.authorizer.txn_error(self.done, request)
+        if refused is not None:
+            raise refused
+        self._check = Check(reads.store, reads.lessor)
+        self._planning = Planning(reads.store, request, False)
+        self._cursor = IndexCursor(reads.store, b"", b"", 0)
+        self._range_header = revision_header(self._cursor.rev)
 
     def gather(self) -> bool:
         """Evaluate the compares, then read one chunk, which may span several short ranges."""

@@ -5,8 +5,8 @@
     send      first the buffered part, then the rest, which is read again; pauses while the client has unread data
 
 A range of any length therefore costs little memory. Transactions and sorted ranges must be buffered completely. They
-are charged to the budget `responses`, of which one client may use half, plus what the budget can borrow. Short
-responses are not charged.
+are charged to the budget `responses`, and wait in `shared.response_queue` while it is exhausted. Short responses are
+not charged. If a compaction cannot wait any longer for a range that is being sent, the rest is buffered too.
 """
 
 from __future__ import annotations
@@ -18,22 +18,30 @@ from io import BytesIO
 from itertools import islice
 from typing import Final
 
-from quorate.errors import RESOURCE_EXHAUSTED, RpcError, is_fatal
+from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError, is_fatal
 from quorate.interfaces import Completion
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
-from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
+from quorate.sched.limit_actions import CANCELED
+from quorate.sched.limit_table import COMPACTION_WAIT
+from quorate.sched.limits import COMPACTION_WAIT_NS, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
+from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE
 from quorate.sched.thresholds import thresholds
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import MESSAGE_MAX, MessageBuilder
 from quorate.server.shared.entry import RANGE
+from quorate.server.shared.response_queue import ResponseQueue, WaitingRead
 from quorate.server.shared.stats import READONLY_TXN
 from quorate.wire.rpc import ServerCall
 
 INLINE_STEPS: Final = 4  # bounds `begin` if the clock stands still, as in the simulator
 _ALL: Final = 1 << 62
+
+# The states of a `_Wait`.
+_RUNS: Final = 0
+_OWES: Final = 1  # the last step has read more than the budget had free
+_QUEUED: Final = 2
 
 
 class Responses:
@@ -45,6 +53,7 @@ class Responses:
         self.slow = slow
         self.slow_ns = min(components.config.warning_apply_ns, TRACE_NS)  # a slower read is logged
         self.memory = components.budgets.responses
+        self.queue = ResponseQueue(self.loop, self.memory)
         self.unsent = components.budgets.unsent
         self._waste: list[object] = []
 
@@ -53,10 +62,17 @@ class Responses:
         kind = RANGE if isinstance(request, RangeRequest) else READONLY_TXN
         self.stats.answered(kind, success, self.loop.monotonic_ns() - arrived_ns)
 
+    def outlived(self, client: str) -> None:
+        """Count a read that fails because a compaction has stopped waiting for it."""
+        self.memory.actions.note(COMPACTION_WAIT, CANCELED, client)
+
     def keep(self, call: ServerCall, client: str, size: int) -> None:
         """Charge a complete response to the budget for as long as its call is still sending it."""
         if not call.ended and self.memory.borrow(client, size, self.memory.limit):
+            self.queue.sending(client, call)
             self.loop.later(RETRY_NS, lambda: self._poll(call, client, size))
+        else:
+            self.queue.sent(client, call)
 
     def _poll(self, call: ServerCall, client: str, size: int) -> None:
         self.memory.release(client, size)
@@ -86,7 +102,16 @@ class Responses:
         _ReadyResponse(self, done, response, written=False).begin()
 
 
-class Response(Job):
+class _Wait:
+    """The state of a read that has had to wait."""
+
+    def __init__(self) -> None:
+        self.state = _RUNS
+        self.gathered = False  # the result of the step that it owes for
+        self.outlived = False  # it has started again, because a compaction stopped waiting for it
+
+
+class Response(WaitingRead):
     """A response being built. `gather` runs until the response is complete or can start to be sent."""
 
     def __init__(self, shared: Responses, request: object, done: Completion, arrived_ns: int, started_ns: int) -> None:
@@ -109,6 +134,7 @@ class Response(Job):
         self._backpressured = False  # gathering waits until the client reads earlier responses
         self._unlogged_ns = 0  # when a slow read began to be sent, if its length was not known then
         self._joined: BytesIO | None = None  # the joined parts of a response that cannot be streamed
+        self._wait: _Wait | None = None  # set once the read has had to wait
 
     def begin(self) -> None:
         """Run the first steps immediately, for up to STEP_NS, and schedule the rest.
@@ -142,23 +168,87 @@ class Response(Job):
                 return self._join(self._joined)
             if self.sending and call is not None:
                 return self._send(call)
-            if call is not None and call.backpressured():
-                self.done.sends(self.shared.loop.monotonic_ns())
-                self._backpressured = True
-                return BLOCKED
+            if self._wait is not None and self._wait.state != _RUNS:
+                return self._end_wait(self._wait)
+            if call is not None and call.backpressured() and self.shared.queue.first is not self:
+                return self._await_client(call)
             if self._backpressured:
                 self._backpressured = False
                 self.done.runs(self.shared.loop.monotonic_ns())
-            if not self.gather():
-                return self._continue()
-            return self._answer()
+            gathered = self.gather()
+            if self._wait is not None and self._wait.state != _RUNS:
+                self._wait.gathered = gathered
+                return self._end_wait(self._wait)
+            return self._answer() if gathered else self._continue()
         except RpcError as error:
             error.__traceback__ = None
-            if self.request is not None:
-                self.shared.answered(self.request, False, self.arrived_ns)
+            return self._fail(error)
+
+    def _await_client(self, call: ServerCall) -> int:
+        """Return the state while the client must read earlier responses first."""
+        if self.held > 0 and self.request is None:
+            self.shared.queue.sending(self.client, call)
+        elif self.held > 0 and self.shared.queue.first is not None:
+            return self._give_way()
+        self.done.sends(self.shared.loop.monotonic_ns())
+        self._backpressured = True
+        return BLOCKED
+
+    def _fail(self, error: RpcError) -> int:
+        if error is COMPACTED and self.shared.loop.monotonic_ns() - self.started_ns >= COMPACTION_WAIT_NS:
+            wait = self._waited()
+            if not self.sending and not wait.outlived:
+                wait.outlived = True
+                return self._give_way()
+            self.shared.outlived(self.client)
+        if self.request is not None:
+            self.shared.answered(self.request, False, self.arrived_ns)
+        self.close()
+        self.done.fail(error)
+        return DONE
+
+    def is_canceled(self) -> bool:
+        return self.done.is_canceled()
+
+    def is_backpressured(self) -> bool:
+        return self.call is not None and self.call.backpressured()
+
+    def _waited(self) -> _Wait:
+        if self._wait is None:
+            self._wait = _Wait()
+        return self._wait
+
+    def _end_wait(self, wait: _Wait) -> int:
+        """Start again after a wait in the queue, or try to charge what the last step has read."""
+        queue = self.shared.queue
+        if self.is_canceled():
             self.close()
-            self.done.fail(error)
             return DONE
+        if wait.state == _QUEUED:
+            wait.state = _RUNS
+            self.length = 0
+            self.restart()
+            self.pause()
+            return MORE
+        owed = max(0, self.needed - self.short) - self.held
+        if not queue.retake(self, owed, self.held):
+            return BLOCKED if queue.first is self else self._give_way()
+        self.held += owed
+        wait.state = _RUNS
+        return self._answer() if wait.gathered else self._continue()
+
+    def _give_way(self) -> int:
+        """Free all that was read, and wait in the queue."""
+        if self.request is None:
+            raise self.shared.memory.reject(self.client)  # a list that is already complete cannot be read again
+        self.close()
+        self._waited().state = _QUEUED
+        self.shared.queue.add(self)
+        return DONE
+
+    def restart(self) -> None:
+        """Begin again after `close`, as if the request had just arrived. Raises RpcError."""
+        raise NotImplementedError
 
     def _continue(self) -> int:
         """Return the state after a read. If it needs pages from the disk, the job is added again when they are read."""
@@ -182,9 +272,15 @@ class Response(Job):
         raise NotImplementedError
 
     def charge(self, size: int) -> None:
-        """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
-        if not self.try_charge(size, self.shared.memory.limit // RESPONSES_SHARES, borrow=True):
-            raise self.shared.memory.reject(self.client)
+        """Charge `size` bytes to the budget. If they are not free, the read waits after this step. Raises RpcError."""
+        self.needed += size
+        more = self.needed - self.short - self.held
+        if more > 0:
+            if self.shared.queue.take(self.client, more):
+                self.held += more
+            else:
+                self.shared.queue.check_size(self.client, self.held + more)
+                self._waited().state = _OWES
 
     def try_charge(self, size: int, share: int, borrow: bool = False) -> bool:
         """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
@@ -212,6 +308,10 @@ class Response(Job):
                 self.request, self.call.sent_bytes, self.arrived_ns, self.started_ns, self._unlogged_ns
             )
             self._unlogged_ns = 0
+        if (self.sending or self.request is None) and self.call is not None:
+            self.shared.queue.sent(self.client, self.call)
+        if self._wait is not None:
+            self.shared.queue.leave(self)
         self.release(self.needed)
         self.shared.throw_away(self.parts)
         self.parts.clear()
@@ -223,6 +323,10 @@ class Response(Job):
     def rest(self) -> bytes | None:
         """Return the next part after the buffered ones, which may be empty, or None at the end."""
         return None
+
+    def read_ahead(self, call: ServerCall) -> bool:  # noqa: ARG002
+        """Buffer more of the rest if that cannot wait until the client reads. Return whether to go on with that."""
+        return False
 
     def summary(self) -> bytes:
         """Return the fields of the response that the log needs, such as a count. Called before and after sending."""
@@ -251,6 +355,8 @@ class Response(Job):
         now_ns = self.shared.loop.monotonic_ns()
         self.note(now_ns)
         self.done.sends(now_ns)
+        if self._wait is not None:
+            self.shared.queue.leave(self)
         if self.length > self.length_max:
             text = f"grpc: trying to send message larger than max ({self.length} vs. {self.length_max})"
             if self.length_max < MESSAGE_MAX:  # only a write's response has a lower limit
@@ -269,6 +375,8 @@ class Response(Job):
         self.pause()
         self.call.summary = self.summary()
         self.call.start_response(self.length)
+        if self.held > 0:
+            self.shared.queue.sending(self.client, self.call)
         return MORE
 
     def _join(self, joined: BytesIO) -> int:
@@ -293,7 +401,11 @@ class Response(Job):
     def _send(self, call: ServerCall) -> int:
         """Send a part, unless the client has too much unread data."""
         if call.queued_bytes() >= self.shared.unsent.backlog(self.portion):
-            call.on_drain = self._resume
+            if self.read_ahead(call):
+                return self._continue()
+            if self.held == 0:
+                self.shared.queue.sent(self.client, call)
+            call.on_drain = self.resume
             call.on_end = self.close
             return DONE
         size = 0
@@ -324,10 +436,10 @@ class Response(Job):
             return self._continue()
         return MORE
 
-    def _resume(self) -> None:
-        """Resume after the client has read what was sent."""
+    def resume(self) -> None:
+        """Continue, if the response waits for its client to read."""
         call = self.call
-        if call is not None:
+        if call is not None and call.on_drain is not None:
             call.on_drain = None
             call.on_end = None
             self.shared.loop.scheduler.add(self)
@@ -352,8 +464,10 @@ class _ReadyResponse(Response):
         """Pin nothing, because everything has been read."""
 
     def gather(self) -> bool:
-        """Fail if the response did not fit the budget."""
+        """If the response did not fit the budget, let a read wait, and fail a write."""
         if not self._fits:
-            error = self.shared.memory.reject(self.client)
-            raise RpcError(error.code, f"{error.text}; the write was applied") if self._written else error
+            if self._written:
+                error = self.shared.memory.reject(self.client)
+                raise RpcError(error.code, f"{error.text}; the write was applied")
+            self.charge(self.length)
         return True

@@ -2,5 +2,5 @@
 
 Reading order: `config` and `components` (what a server is built from); `state` (whether it serves); `entry` and
 `encode` (the formats of entries and responses); `transport` with `peer_hash` and `lease_lists` (the interface to
-peers); `alarm`, `timeouts`, `stats`.
+peers); `response_queue`, `alarm`, `timeouts`, `stats`.
 """

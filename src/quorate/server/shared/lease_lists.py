@@ -1,7 +1,7 @@
 """Builds the list of all leases, and the list of one lease's keys, sorting and encoding them in steps.
 
 Both become fields of a response, and a long list is charged to the budget `responses` while it is built. A list shows
-the leases or keys that exist at its first step.
+the leases or keys that exist at its first step, which is repeated if the list must wait (see `response_queue`).
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ from itertools import islice
 from typing import Final
 
 from quorate.base.protowire import message_fields, varint_field
-from quorate.errors import INTERNAL, RpcError
+from quorate.errors import CANCELED, INTERNAL, RpcError
 from quorate.lease.lessor import Lease, Lessor
-from quorate.sched.budget import Budget
-from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
-from quorate.sched.scheduler import DONE, MORE, Job
+from quorate.sched.limits import SHORT_RESPONSE_BYTES
+from quorate.sched.scheduler import BLOCKED, DONE, MORE
 from quorate.sched.supervisor import REQUEST, Supervisor
 from quorate.sched.thresholds import thresholds
 from quorate.server.shared.encode import portions
+from quorate.server.shared.response_queue import ResponseQueue, WaitingRead
 
 _SORTED_BYTES: Final = 16  # charged for each element of a batch while it is sorted
+_CANCELED: Final = RpcError(CANCELED, "context canceled")
 
 _KEY: Final = 5  # of a LeaseTimeToLiveResponse
 _STATUS: Final = 2  # of a LeaseLeasesResponse
@@ -75,56 +76,79 @@ def _by_expiry(lease: Lease) -> tuple[int, int]:
     return lease.expiry_ns, lease.id
 
 
-class ListJob(Job):
-    """Builds a list, and calls `then` with its parts, or with an error from `parts` or from the budget."""
+class ListJob(WaitingRead):
+    """Builds a list from what `begin` yields, and calls `then` with its parts, or with an error.
+
+    `begin` is called again if the list has had to wait in the queue. `canceled` tells whether the client has gone.
+    """
 
     def __init__(
         self,
         supervisor: Supervisor,
         client: str,
-        memory: Budget,
-        parts: Iterator[bytes],
+        queue: ResponseQueue,
+        begin: Callable[[], Iterator[bytes]],
         then: Callable[[list[bytes], RpcError | None], None],
+        canceled: Callable[[], bool],
     ) -> None:
         self.client = client
         self._supervisor = supervisor
-        self._memory = memory
-        self._parts = parts
+        self._queue = queue
+        self._begin = begin
         self._then = then
+        self._canceled = canceled
+        self._parts: Iterator[bytes] | None = None
         self._made: list[bytes] = []
         self._length = 0
         self._held = 0
 
+    def is_canceled(self) -> bool:
+        return self._canceled()
+
     def step(self) -> int:
+        if self.is_canceled():
+            return self._end(_CANCELED)
         try:
+            if self._length > SHORT_RESPONSE_BYTES and not self._charge():
+                if self._queue.first is self:
+                    return BLOCKED
+                self._free()
+                self._queue.add(self)
+                return DONE
+            if self._parts is None:
+                self._parts = self._begin()
             part = next(self._parts, None)
-            if part is None:
-                return self._end(None)
-            self._charge(len(part) or _SORTED_BYTES * thresholds().list_step_elements)
         except RpcError as error:
             error.__traceback__ = None
-            self._made = []
             return self._end(error)
+        if part is None:
+            return self._end(None)
+        self._length += len(part) or _SORTED_BYTES * thresholds().list_step_elements
         if part:
             self._made.append(part)
         return MORE
 
     def on_exception(self, error: Exception) -> None:
         if self._supervisor.failed(REQUEST, "failing the request", error):
-            self._made = []
             self._end(RpcError(INTERNAL, "internal error"))
 
-    def _charge(self, size: int) -> None:
-        """Charge the budget, unless the list is short."""
-        self._length += size
-        if self._length > SHORT_RESPONSE_BYTES:
-            if not self._memory.borrow(self.client, size, self._memory.limit // RESPONSES_SHARES):
-                raise self._memory.reject(self.client)
-            self._held += size
+    def _charge(self) -> bool:
+        """Charge what the last step has added."""
+        if not self._queue.retake(self, self._length - self._held, self._held):
+            return False
+        self._held = self._length
+        return True
+
+    def _free(self) -> None:
+        self._queue.memory.release(self.client, self._held)
+        self._parts = None
+        self._made = []
+        self._length = self._held = 0
 
     def _end(self, error: RpcError | None) -> int:
         """Release the budget and pass the list on. The code that sends the response charges it again."""
-        self._memory.release(self.client, self._held)
-        self._held = 0
-        self._then(self._made, error)
+        made = self._made if error is None else []
+        self._free()
+        self._queue.leave(self)
+        self._then(made, error)
         return DONE
