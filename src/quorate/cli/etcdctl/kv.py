@@ -174,5 +174,6 @@ def compaction(context: Context) -> None:
         revision = parse_int64(context.args[0], 10)
     except ValueError as error:
         raise ExitError(ERROR, str(error)) from None
-    context.call(methods.COMPACT, pb.CompactionRequest(revision=revision, physical=context.on("physical")))
+    physical = context.on("physical")
+    context.call(methods.COMPACT, pb.CompactionRequest(revision=revision, physical=physical), limited=not physical)
     context.print(f"compacted revision {revision}\n")
