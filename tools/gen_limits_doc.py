@@ -153,8 +153,10 @@ def budgets() -> list[str]:
             """Writes beyond `proposals` wait in the room that `requests` has left, or under a memory limit in the
             [pool](#the-shared-pool). At twice the size of `proposals`, HTTP/2 flow control stops the connections that
             hold the most. The wait counts toward the request timeout.""",
-            f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. One client's reads
-            are guaranteed 1/{limits.RESPONSES_SHARES} of it.""",
+            f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. A read that
+            waits for it may start again at a later revision. If a stalled client's responses hold memory that a read
+            needs, they are canceled. If another client has borrowed the pool, one client's reads get
+            1/{limits.RESPONSES_SHARES} of this budget.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
             its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}. A waiting password check takes
             {size(password_queue.JOB_BYTES)} of `requests`, and all together may always hold
@@ -197,10 +199,10 @@ def pool() -> list[str]:
              "send parts of all their concurrent requests in turn.",
              f"{TOO_MANY}, or a refusal that names `requests`"),
             ("A sorted range", "About twice its size, or three times if it is sorted by value",
-             "A refusal that names `responses`"),
+             "It waits, or is refused if it cannot fit alone."),
             ("The response to a transaction",
              "The size of its ranges, or more if they are sorted. The response to a write may use half of the pool.",
-             "A refusal that names `responses`"),
+             "A read waits. Otherwise a refusal that names `responses`"),
             ("A follower that lags or receives a snapshot",
              "The writes that it has not received yet. The leader keeps them only in memory that clients leave free, "
              f"but always up to {HELD_LOGS} times the Raft log's size. It never keeps more than without a limit: "
@@ -379,7 +381,8 @@ def watches() -> list[str]:
             not answered.""",
             f"""A compaction waits up to {duration(limits.COMPACTION_WAIT_NS)} for an unsynced watcher, or
             {duration(limits.STALLED_WATCH_NS)} if its client reads nothing. After that the watch is canceled as
-            compacted.""",
+            compacted. [A physical compaction or a defragmentation](../operate/space.md#slow-watchers) shortens the
+            wait.""",
         ),
         "## Known limitations",
         items(
