@@ -142,7 +142,7 @@ class PeerWeb(PeerRoutes):
         if renew:
             self._server.leasing.renew(lease_id, handler.guarded(renewed))
         else:
-            self._server.leasing.time_to_live(lease_id, keys, request.peer, handler.guarded(found))
+            self._server.leasing.time_to_live(lease_id, keys, request.peer, handler.guarded(found), lambda: reply.ended)
 
     # -- Members
 

@@ -961,6 +961,14 @@ def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: PeerCl
 
     memory, refused = cluster.servers[leader].reads.responses.memory, list[RpcError | None]()
     assert memory.take("others", memory.limit, memory.limit)
+    requester.leasing.time_to_live(77, True, "me", lambda view, _error: seen.append(view))
+    cluster.loop.advance(SECOND)
+    assert len(seen) == 3
+    memory.release("others", memory.limit)
+    cluster.loop.run_until(lambda: len(seen) == 4)
+    assert seen[3].keys == view.keys
+
+    memory.limit = 500_000
     started_ns = cluster.loop.now_ns
     requester.leasing.time_to_live(77, True, "me", lambda _view, error: refused.append(error))
     cluster.loop.run_until(lambda: bool(refused))
