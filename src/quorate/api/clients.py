@@ -1,4 +1,4 @@
-"""quorate.Clients: this member's client connections and recent slow requests. Upstream etcd has no such service.
+"""quorate.Clients: this member's clients, what limits did to them, and slow requests. Upstream etcd lacks it.
 
 Contract: both methods need the root role if authentication is enabled, because they show other users' names and keys.
 A response is bounded, and the connections are examined in steps.
@@ -94,6 +94,15 @@ class _ListJob(CallJob):
             return MORE
         clients = message_fields(_ENTRIES, [each[1] for each in self._best])
         rest = ClientsResponse(connections=self._connections, omitted=self._entries - len(self._best))
+        for action in self._server.budgets.actions.all.values():
+            rest.limit_actions.add(
+                limit=action.limit.name,
+                action=action.name,
+                count=action.count,
+                age_nanos=action.age_ns(now_ns),
+                last_client=action.client,
+                remedy=action.limit.remedy,
+            )
         self._call.complete(self._server.current_header() + clients + rest.SerializeToString())
         return DONE
 

@@ -12,6 +12,7 @@ from quorate.base import child_bugs
 from quorate.console import autopilot, members
 from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.limit_notes import limit_notes
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.quorum import QUORUM_ADVICE
@@ -92,7 +93,8 @@ class Health:
         for member in state.members:
             member.growth = self._recorder.growth(member.endpoint)
         found = [asdict(finding) for finding in run_checks(state)]
-        return {"findings": found, "checks": len(CHECKS), "unknown": state.not_checked(), "leases": state.leases}
+        notes = {"limits": [asdict(note) for note in limit_notes(state)], "unknown": state.not_checked()}
+        return {"findings": found, "checks": len(CHECKS), **notes, "leases": state.leases}
 
     def _outline(self) -> object:
         """Return the members, their reachability and state, and the leader. A change invalidates the findings."""

@@ -92,17 +92,35 @@ class ClientActivity(_message.Message):
     mean_admission_nanos: int
     def __init__(self, address: _Optional[str] = ..., user: _Optional[str] = ..., common_name: _Optional[str] = ..., protocol: _Optional[str] = ..., closed: _Optional[int] = ..., age_nanos: _Optional[int] = ..., requests: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., request_rate: _Optional[float] = ..., received_rate: _Optional[float] = ..., sent_rate: _Optional[float] = ..., watches: _Optional[int] = ..., backlog_bytes: _Optional[int] = ..., lag_revisions: _Optional[int] = ..., stalled_nanos: _Optional[int] = ..., watch_key: _Optional[bytes] = ..., watch_range_end: _Optional[bytes] = ..., lists: _Optional[_Iterable[_Union[ListedRange, _Mapping]]] = ..., waiting_writes: _Optional[int] = ..., delayed_write_rate: _Optional[float] = ..., mean_admission_nanos: _Optional[int] = ...) -> None: ...
 
+class LimitAction(_message.Message):
+    __slots__ = ("limit", "action", "count", "age_nanos", "last_client", "remedy")
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    AGE_NANOS_FIELD_NUMBER: _ClassVar[int]
+    LAST_CLIENT_FIELD_NUMBER: _ClassVar[int]
+    REMEDY_FIELD_NUMBER: _ClassVar[int]
+    limit: str
+    action: str
+    count: int
+    age_nanos: int
+    last_client: str
+    remedy: str
+    def __init__(self, limit: _Optional[str] = ..., action: _Optional[str] = ..., count: _Optional[int] = ..., age_nanos: _Optional[int] = ..., last_client: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
+
 class ClientsResponse(_message.Message):
-    __slots__ = ("header", "clients", "connections", "omitted")
+    __slots__ = ("header", "clients", "connections", "omitted", "limit_actions")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLIENTS_FIELD_NUMBER: _ClassVar[int]
     CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_ACTIONS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     clients: _containers.RepeatedCompositeFieldContainer[ClientActivity]
     connections: int
     omitted: int
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., clients: _Optional[_Iterable[_Union[ClientActivity, _Mapping]]] = ..., connections: _Optional[int] = ..., omitted: _Optional[int] = ...) -> None: ...
+    limit_actions: _containers.RepeatedCompositeFieldContainer[LimitAction]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., clients: _Optional[_Iterable[_Union[ClientActivity, _Mapping]]] = ..., connections: _Optional[int] = ..., omitted: _Optional[int] = ..., limit_actions: _Optional[_Iterable[_Union[LimitAction, _Mapping]]] = ...) -> None: ...
 
 class SlowRequest(_message.Message):
     __slots__ = ()

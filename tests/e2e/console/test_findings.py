@@ -6,14 +6,18 @@ import json
 import re
 from collections.abc import Iterator
 
+import grpc
 import pytest
 
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks.text import as_text
+from quorate.proto.rpc_pb2 import MemberAddRequest
+from quorate.sched.limit_table import MEMBER_REQUEST
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.pages import FITS, HTML, TEXT
 from tests.e2e.console.serving import Console, console
-from tests.support.oracle import running
+from tests.support.oracle import Member, running
+from tests.support.rpc import Client
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
@@ -29,8 +33,14 @@ FINDINGS = [
 
 
 @pytest.fixture(scope="module")
-def served() -> Iterator[Console]:
-    with running("quorate") as member, console(member.endpoint) as served:
+def member() -> Iterator[Member]:
+    with running("quorate") as member:
+        yield member
+
+
+@pytest.fixture(scope="module")
+def served(member: Member) -> Iterator[Console]:
+    with console(member.endpoint) as served:
         yield served
 
 
@@ -41,12 +51,13 @@ def page(browser: Browser, served: Console) -> Iterator[Browser]:
     metrics["members"] *= 7
     metrics["series"] = {name: lines * 7 for name, lines in metrics["series"].items()}
     findings = [dict(zip(("check", "severity", "text", "advice"), each, strict=True)) for each in FINDINGS]
+    found = {"findings": findings, "limits": [], "unknown": []}
     browser.size(390, 700)
     browser.run("window.stale = true")
     browser.open(served.next_address())
     browser.until("!window.stale && document.querySelector('nav')")
     browser.run(f"""(send => {{
-        responses = {json.dumps({"api/pulse?": metrics, "api/findings?": {"findings": findings, "unknown": []}})};
+        responses = {json.dumps({"api/pulse?": metrics, "api/findings?": found})};
         fetch = (url, options) => url in responses ? Response.json(responses[url]) : send(url, options);
     }})(fetch)""")
     browser.until(f"{TEXT}.includes('7 members') && {TEXT}.includes('m5 is a learner')")
@@ -73,6 +84,18 @@ def test_findings_with_the_same_check_severity_and_fix_are_one_entry(page: Brows
     named = page.run("[...document.querySelectorAll('.findings li')].map(each => each.innerText.match(/m[1-5]/g))")
     assert named == [None, ["m1"], ["m2", "m3"], ["m4"], ["m5"]]
     assert page.run("document.querySelector('h1').innerText") == "2 errors and 3 warnings found"
+
+
+def test_limit_that_has_acted_is_shown_but_is_no_problem(page: Browser, served: Console, member: Member) -> None:
+    with Client(member.endpoint) as client, pytest.raises(grpc.RpcError):
+        client.call("Cluster/MemberAdd", MemberAddRequest(peerURLs=["x" * 9000]))
+    (note,) = until(lambda: served.get("findings?again=1")["limits"])
+    page.run(f"Object.assign(responses['api/findings?'], {json.dumps({'findings': [], 'limits': [note]})})")
+    page.until(f"{TEXT}.includes('No problems found')")
+    title, case, remedy = re.split("\n+", page.run("document.querySelector('.findings').innerText"))
+    assert title == "Note: the limit member_request has acted."
+    assert case.startswith("m1 refused a request of client 127.0.0.1:")
+    assert remedy == MEMBER_REQUEST.remedy
 
 
 def test_runbook_has_the_text_of_doctor_and_stays_open_when_the_finding_is_resolved(page: Browser) -> None:

@@ -1,4 +1,4 @@
-"""Collect what doctor needs to find stalled watchers and heavy listers.
+"""Collect what doctor needs to find stalled watchers, heavy listers, and limits that have acted.
 
 Quorate members name their clients. Upstream etcd has only totals in its metrics. If those look suspicious, they are
 read again after a pause, because a single list or a watcher that is catching up looks the same for a moment.
@@ -18,7 +18,7 @@ from quorate.ops.probe.access import Access
 from quorate.ops.probe.clients import UNSUPPORTED, error_text, list_clients
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.scrape import scrape
-from quorate.proto.clients_pb2 import ClientActivity
+from quorate.proto.clients_pb2 import ClientActivity, LimitAction
 
 CONFIRM_S = 3.0
 SUSPICIOUS_BYTES = 1_000_000  # sent between doctor's first and last sample of the metrics
@@ -33,6 +33,7 @@ class ClientLoad:
     error: str = ""
     backlogged: list[ClientActivity] = field(default_factory=list)
     listing: list[ClientActivity] = field(default_factory=list)
+    limit_actions: list[LimitAction] = field(default_factory=list)
     # Only for upstream etcd, and only if its metrics looked suspicious: what happened within `seconds`.
     seconds: float = 0.0
     slow_watchers: int = 0  # at both the start and the end
@@ -58,7 +59,7 @@ async def measure_clients(
     """Return the load of one member. `before` and `after` are doctor's first and last sample of its metrics."""
     try:
         backlogged, listing = [await list_clients(client, order) for order in ("backlog", "lists")]
-        return ClientLoad("", list(backlogged.clients), list(listing.clients))
+        return ClientLoad("", list(backlogged.clients), list(listing.clients), list(listing.limit_actions))
     except EtcdError as error:
         if (text := error_text(error)) != UNSUPPORTED:
             return ClientLoad(text)

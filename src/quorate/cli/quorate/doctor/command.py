@@ -27,6 +27,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.doctor import finding as found
 from quorate.ops.doctor.backup import is_encrypted, list_archive, own_history
 from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.limit_notes import limit_notes, recent_cases
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
@@ -180,6 +181,10 @@ def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
         title = paint(finding.severity, color, sys.stdout), paint(finding.check, BOLD, sys.stdout)
         fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
         lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
+    for note in limit_notes(state):
+        lines.append(f"note: the limit {paint(clean(note.limit), BOLD, sys.stdout)} has acted\n")
+        lines += [_field("Case:", clean(text)) + "\n" for text in note.texts]
+        lines += [_field("Remedy:", clean(note.remedy)) + "\n" if note.remedy else "", "\n"]
     lines += [f"ignored: {each.check} ({each.severity}): {clean(each.text)}\n" for each in ignored]
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
     if any(refuses_clients(each) for _, each in states(state)):
@@ -203,6 +208,7 @@ def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
 def as_json(state: ClusterState, findings: list[found.Finding], ignored: Sequence[found.Finding] = ()) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     report["ignored"] = [asdict(each) for each in ignored]
+    report["limit_actions"] = [asdict(each) for each in recent_cases(state)]
     running = [{"member": name, "version": version} for name, version in versions(state)]
     serving = [{"member": name, "state": each} for name, each in states(state)]
     facts = {"versions": running, "states": serving, "backup_encrypted": is_encrypted(state)}
