@@ -16,7 +16,8 @@ from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.state import ClusterState
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.clients_pb2 import LimitAction
-from quorate.sched.limit_table import MEMBER_REQUEST
+from quorate.sched.limit_table import MEMBER_REQUEST, TXN_OPERATIONS
+from tests.e2e.docs.samples import assert_sample
 from tests.support.doctor import HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import running
 from tests.support.rpc import Client
@@ -52,6 +53,14 @@ def test_cases_of_the_last_hour_are_grouped_by_limit_and_are_no_problem() -> Non
     ]
     assert rest == as_text(healthy(), [])
     assert rest.endswith("no problems found\n")
+
+
+def test_manual_shows_a_real_note() -> None:
+    refusal = action(TXN_OPERATIONS.name, "refused", 4 * MINUTE, 12, "192.0.2.7:51724")
+    refusal.remedy = TXN_OPERATIONS.remedy
+    state = state_with([refusal])
+    state.members[0].name = "etcd1"
+    assert_sample(as_text(state, []), "Limits that have acted", "operate/diagnostics.md")
 
 
 def test_unknown_limit_and_action_are_shown_without_control_characters() -> None:

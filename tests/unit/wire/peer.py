@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
 
 import h2.config
 import h2.connection
@@ -91,3 +92,14 @@ class Peer:
     def status(self, stream: int) -> tuple[int, str]:
         fields = self.trailers.get(stream) or self.headers[stream]
         return int(fields[b"grpc-status"]), fields.get(b"grpc-message", b"").decode()
+
+
+def messages(data: bytes) -> list[tuple[int, bytes]]:
+    """Return the compressed flag and the uncompressed content of each message."""
+    found = []
+    while data:
+        end = 5 + int.from_bytes(data[1:5], "big")
+        assert end <= len(data)
+        found.append((data[0], gzip.decompress(data[5:end]) if data[0] else data[5:end]))
+        data = data[end:]
+    return found

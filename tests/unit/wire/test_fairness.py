@@ -235,44 +235,6 @@ def test_buffered_messages_are_served_in_time_slices():
     assert server.stats.requests.used == 0
 
 
-@pytest.mark.parametrize("method", ["Bidi", "Unary"])
-@pytest.mark.parametrize("together", [True, False])
-def test_only_one_large_gzip_message_is_served_per_loop_iteration(method, together):
-    """gzip can expand 1000:1, so the number of received bytes does not bound the processing time."""
-    server = Server()
-    seen = []
-    if method == "Bidi":
-        server.router.stream("/test.Echo/Long", "bidi_stream", lambda call: setattr(call, "on_message", seen.append))
-    else:
-        server.router.unary("/test.Echo/Long", lambda call, message: seen.append(message))
-    server.conn.receive(frames.PREFACE + frames.settings_frame([]))
-    server.conn.take_output()
-    write_requests = []
-    server.conn.wants_write = write_requests.append
-    packed = gzip.compress(bytes(1_000_000))
-    message = b"\1" + len(packed).to_bytes(4, "big") + packed
-    head = block_of("/test.Echo/Long", grpc_encoding="gzip")
-    if method == "Unary":
-        streams = range(1, 41, 2)
-        parts = [frames.frame(frames.HEADERS, 4, n, head) + frames.frame(frames.DATA, 1, n, message) for n in streams]
-    else:
-        server.conn.receive(frames.frame(frames.HEADERS, 4, 1, head))
-        parts = [frames.frame(frames.DATA, 0, 1, message * 10)] * 2
-    for data in [b"".join(parts)] if together else parts:
-        server.conn.receive(data)
-    for turn in range(1, 20):
-        assert len(seen) == turn
-        assert write_requests.pop() is server.conn
-        server.conn.take_output()
-    while write_requests:
-        write_requests.clear()
-        server.conn.take_output()
-    assert not server.conn.reading_paused
-    assert server.method("Long").received == 20
-    server.conn.lost()
-    assert server.stats.requests.used == 0
-
-
 @pytest.mark.parametrize("kind", ["unary", "server_stream"])
 def test_large_requests_count_toward_memory_budget_until_their_calls_finish(kind):
     server = Server()

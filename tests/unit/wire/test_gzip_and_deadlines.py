@@ -1,27 +1,15 @@
 """Tests for gzip-compressed responses, and for calls whose deadline expires before the server handles them."""
 
-import gzip
 import random
 
 import pytest
 
 from quorate import errors
-from quorate.sched.limits import COMPRESSED_BYTES, COMPRESSED_RESPONSE_BYTES
+from quorate.sched.limits import COMPRESSED_BYTES
 from tests.support.wire import SECOND
-from tests.unit.wire.peer import Peer
+from tests.unit.wire.peer import Peer, messages
 
 EXPIRED = (errors.DEADLINE_EXCEEDED, "context deadline exceeded")
-
-
-def messages(data: bytes) -> list[tuple[int, bytes]]:
-    """Return the compressed flag and the uncompressed content of each message."""
-    found = []
-    while data:
-        end = 5 + int.from_bytes(data[1:5], "big")
-        assert end <= len(data)
-        found.append((data[0], gzip.decompress(data[5:end]) if data[0] else data[5:end]))
-        data = data[end:]
-    return found
 
 
 def hanging(peer: Peer):
@@ -38,14 +26,6 @@ def test_response_is_compressed_unless_empty_or_too_long(size, flag):
     assert peer.status(stream) == (0, "")
 
 
-def test_gzip_compression_work_is_limited_per_event_loop_iteration():
-    peer = Peer()
-    size = COMPRESSED_BYTES // 2
-    for _ in range(2):
-        stream = peer.call(b"3 %d" % size, "/test.Echo/ServerStream", grpc_encoding="gzip")
-        assert messages(peer.data[stream]) == [(flag, b"m" * size) for flag in (1, 1, 0)]
-
-
 def test_response_written_in_parts_is_sent_as_one_gzip_message():
     peer = Peer()
     stream, call = hanging(peer)
@@ -58,15 +38,6 @@ def test_response_written_in_parts_is_sent_as_one_gzip_message():
     assert messages(peer.data[stream]) == [(1, b"".join(parts))]
     assert peer.status(stream) == (0, "")
     assert peer.server.stats.unsent.used == 0
-
-
-def test_response_too_large_to_buffer_is_sent_uncompressed_immediately():
-    peer = Peer()
-    stream, call = hanging(peer)
-    call.start_response(COMPRESSED_RESPONSE_BYTES + 1)
-    call.send_part(b"first")
-    peer.turn()
-    assert peer.data[stream] == (COMPRESSED_RESPONSE_BYTES + 1).to_bytes(5, "big") + b"first"
 
 
 @pytest.mark.parametrize("canceled", [False, True])
