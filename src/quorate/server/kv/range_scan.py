@@ -56,6 +56,7 @@ class RangeScan:
         self._limit = max(selection.limit, 0)
         self._fetch = selection.fetch_limit()  # 0 = all
         self.part_rows = part_rows
+        self._page_bytes = store.options.page_bytes
         few = 0 < selection.limit <= thresholds().range_rows
         self._best = Best(selection) if few and selection.by_index() and not selection.keys_only else None
         self._few = False
@@ -191,8 +192,15 @@ class RangeScan:
             self._runs = []
 
     def _next_merged(self, merged: Iterator[Row]) -> list[bytes]:
-        records = [row[1] for row in islice(merged, self.part_rows)]
-        if len(records) < self.part_rows:
+        """Return about a page of records, because a client that does not read keeps a whole part in memory."""
+        records: list[bytes] = []
+        size = 0
+        for row in islice(merged, self.part_rows):
+            records.append(row[1])
+            size += len(row[1])
+            if size >= self._page_bytes:
+                break
+        if len(records) < self.part_rows and size < self._page_bytes:
             self._merged = None
             self._count()
         if self._selection.keys_only and not self._bare:
