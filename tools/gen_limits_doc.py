@@ -152,7 +152,8 @@ def budgets() -> list[str]:
             {size(limits.SHORT_RESPONSE_BYTES)}, and keys of up to {size(limits.SHORT_KEY_BYTES)}.""",
             """Writes beyond `proposals` wait in the room that `requests` has left, or under a memory limit in the
             [pool](#the-shared-pool). At twice the size of `proposals`, HTTP/2 flow control stops the connections that
-            hold the most. The wait counts toward the request timeout.""",
+            hold the most. A waiting write takes about twice its size, because its request is kept too.
+            The wait counts toward the request timeout.""",
             f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. A read that
             waits for it may start again at a later revision. If a stalled client's responses hold memory that a read
             needs, they are canceled. If another client has borrowed the pool, one client's reads get

@@ -60,6 +60,7 @@ def _declare(limit: Limit) -> Limit:
 
 _CONNECTION: Final = limits.Limits()
 _MORE_MEMORY: Final = "raise the member's memory limit if it has one, or else --max-client-memory-bytes"
+_OUTAGE: Final = "If the cluster had no leader or a stalled disk, fix that. Otherwise"
 _CLOSED: Final = "The connection is closed."
 _BROKEN_CLIENT: Final = "No working client does this. Fix or update the client, or the proxy in front of the member."
 
@@ -104,7 +105,7 @@ PROPOSALS: Final = _declare(Limit(
     etcd="none",
     effect="Further writes wait in borrowed memory. Without a leader, or if none is left, the largest holder's are "
            "refused with `too many requests`.",
-    remedy=f"If the cluster had a leader at that time, send fewer writes at once, or {_MORE_MEMORY}."))
+    remedy=f"{_OUTAGE} send fewer writes at once, or {_MORE_MEMORY}."))
 TOKEN_WAITS: Final = _declare(Limit(
     "token_waits", CAPACITY, "Memory for calls whose auth token the member has not applied yet",
     Value(limits.TOKEN_WAITS_BYTES, BYTES),
@@ -116,7 +117,7 @@ ADMISSION: Final = _declare(Limit(
     Value(limits.ADMISSION_WAIT_NS, NS, f"{{}}, or 1/{limits.ADMISSION_DEADLINE_DIVISOR} of its deadline"),
     etcd="writes wait in the Raft log, in order",
     effect=f"Connections take turns of {limits.QUANTUM_BYTES // limits.KIB} KiB, so the busiest one waits the longest.",
-    remedy="If the cluster had a leader at that time, send fewer writes at once. "
+    remedy=f"{_OUTAGE} send fewer writes at once. "
            "`quorate clients --sort admission` shows the clients that wait."))
 STREAMS: Final = _declare(Limit(
     "streams", CAPACITY, "Concurrent streams of one connection",
@@ -197,7 +198,7 @@ QUEUED_KEEPALIVES: Final = _declare(Limit(
     Value(limits.KEEPALIVES_MAX, COUNT),
     etcd="the stream's window",
     effect="The stream's further requests wait. A JSON stream ends instead.",
-    remedy="If the cluster had a leader at that time, make the client read the stream while it sends requests."))
+    remedy=f"{_OUTAGE} make the client read the stream while it sends requests."))
 SNAPSHOT_STALL: Final = _declare(Limit(
     "snapshot_stall", GUARD, "Time that a `Snapshot` client may read nothing",
     Value(limits.SNAPSHOT_STALL_NS, NS),
@@ -208,7 +209,8 @@ COMPACTION_WAIT: Final = _declare(Limit(
     "compaction_wait", GUARD, "Time that a compaction waits for a lagging watcher or a long read",
     Value(limits.COMPACTION_WAIT_NS, NS),
     etcd="no wait; a read is held in memory",
-    effect="The watch is canceled as compacted. The rest of a read moves into `responses` if it fits.",
+    effect="The watch is canceled as compacted. The rest of a read moves into `responses`. "
+           "If it does not fit, the read fails; with `INTERNAL` if its message has begun.",
     remedy="Make the client read faster, or compact to an older revision."))
 WATCH_RESPONSE: Final = _declare(Limit(
     "watch_response", GUARD, "Size to which a watch response merges revisions",

@@ -146,12 +146,15 @@ def test_burst_of_writes_succeeds_beside_a_quiet_client(either, connect):
 
 
 def write_during_slow_fsync(member: VirtualMember, limit: table.Limit, number: int, size: int) -> None:
-    """Check that writes wait for a limit while the disk stalls for 3 s, and then succeed."""
+    """Check that writes wait for a limit while the disk stalls for 3 s, and then succeed. Fewer writes do not wait."""
     client = H2(member.http2())
     streams = begin_puts(client, number, size)
     with acts(member, limit, DELAYED, client.address):
         member.stall_disk(3 * SECOND)
         assert set(finish_puts(client, streams)) == {OK}
+    before, streams = count(member, limit, DELAYED), begin_puts(client, 1, size)
+    member.stall_disk(3 * SECOND)
+    assert (finish_puts(client, streams), count(member, limit, DELAYED)) == ([OK], before)
 
 
 @case(table.ADMISSION)
@@ -337,21 +340,30 @@ def test_slow_watchers_get_all_events_although_their_backlog_exceeds_the_budget(
         assert [event.kv.version for event in events] == list(range(1, 49))
 
 
-@case(table.UNSENT_RESPONSES)
-def test_stalled_watchers_are_disconnected_from_an_exhausted_budget():
-    member = VirtualMember(ServerConfig(max_client_memory_bytes=MIN_TOTAL_BYTES))
+def stall_watchers(member: VirtualMember) -> list[H2]:
     keys = [b"stalled/%d" % number for number in range(20)]
     clients = [H2(member.http2(), reading=False) for _ in keys]
     for client, key in zip(clients, keys, strict=True):
         client.watch(key)
+    for _ in range(30):
+        member.node.txn(put_all(keys, 40_000))
+    return clients
+
+
+@case(table.UNSENT_RESPONSES)
+def test_stalled_watchers_are_disconnected_from_an_exhausted_budget():
+    member = VirtualMember(ServerConfig(max_client_memory_bytes=MIN_TOTAL_BYTES))
     with acts(member, table.UNSENT_RESPONSES, CLOSED):
-        for _ in range(30):
-            member.node.txn(put_all(keys, 40_000))
+        clients = stall_watchers(member)
         member.advance(8 * SECOND)
         assert not any(client.connection.endpoint.closed for client in clients)
         member.advance(5 * SECOND)
     assert any(client.connection.endpoint.closed for client in clients)
     assert use(member, table.UNSENT_RESPONSES) < 1
+    member = VirtualMember()
+    clients = stall_watchers(member)
+    member.advance(30 * SECOND)
+    assert not any(client.connection.endpoint.closed for client in clients)
 
 
 def delete_watched_prefix(member: Member, connect, name: bytes) -> tuple[list[H2], list[int]]:

@@ -61,7 +61,11 @@ def test_compaction_cancels_an_unread_list_whose_rest_does_not_fit_into_memory()
     stream = reader.start("KV/Range", pb.RangeRequest(key=b"k", range_end=b"l"))
     reader.wait(lambda: member.node.server.budgets.unsent.used)
     member.node.delete(b"k", b"l")
-    assert other.call("KV/Compact", pb.CompactionRequest(revision=member.node.server.store.current_rev)) == OK
+    revision = member.node.server.store.current_rev
+    assert other.call("KV/Compact", pb.CompactionRequest(revision=revision - 1)) == OK
+    member.advance(table.COMPACTION_WAIT.value.number + 5 * SECOND)
+    assert other.call("KV/Compact", pb.CompactionRequest(revision=revision)) == OK
+    assert count(member, table.COMPACTION_WAIT, CANCELED) == 0  # the older revision did not affect the list
     with acts(member, table.COMPACTION_WAIT, CANCELED, reader.address):
         member.advance(table.COMPACTION_WAIT.value.number - 3 * SECOND)
         assert count(member, table.COMPACTION_WAIT, CANCELED) == 0
@@ -83,6 +87,11 @@ def test_too_many_resets_pause_the_connection(virtual):
         virtual.advance(4 * SECOND)
     assert virtual.node.get(b"k") == b"v"
     assert not connection.endpoint.closed
+    for start in range(streams[-1] + 4, streams[-1] + 1000, 200):  # 100 a second
+        virtual.advance(SECOND)
+        for each in range(start, start + 200, 2):
+            connection.send(headers(each, KV + b"Range") + frames.rst_stream(each, frames.CANCEL))
+        assert not connection.endpoint.reading_paused
 
 
 @pytest.mark.parametrize(

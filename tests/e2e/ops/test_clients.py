@@ -245,7 +245,7 @@ def test_only_root_sees_clients_and_their_users() -> None:
         unknown = report(member, "doctor", "--user=app:a")["unknown"]
     assert any(each.user == "app" and each.closed for each in clients.response.clients)
     assert ("app", "PermissionDenied") in [(each.user, each.outcome) for each in slow.response.calls]
-    assert f"stalled watchers and heavy listers: {NEEDS_ROOT}" in unknown
+    assert f"stalled watchers, heavy listers and limits: {NEEDS_ROOT}" in unknown
 
 
 @pytest.mark.oracle

@@ -72,7 +72,7 @@ groups:
           description: "{{ $value | humanize }}% of the {{ $labels.grpc_method }} calls to {{ $labels.instance }} fail."
           runbook: >-
             Break down `grpc_server_handled_total` by `grpc_code`. For Unavailable or DeadlineExceeded, see
-            `quorate doctor --explain no-leader`. For ResourceExhausted, check `quorate_memory_budget_rejections_total`,
+            `quorate doctor --explain no-leader`. For ResourceExhausted, check `quorate_limit_actions_total`,
             and see `quorate doctor --explain no-space` and `quorate doctor --explain lagging`. For DataLoss, see
             `quorate doctor --explain corrupt`. For other codes, read the server log.
       - alert: etcdGRPCRequestsSlow

@@ -280,7 +280,7 @@ async def _ask_for_foreign(clients: Clients, member: MemberState) -> None:
 
 
 async def _ask_for_clients(clients: Clients, state: ClusterState) -> None:
-    """Fetch each member's stalled watchers and heavy listers."""
+    """Fetch each member's stalled watchers, heavy listers, and limits that have acted."""
 
     async def ask(each: MemberState) -> None:
         client = clients.of(each.endpoint)
@@ -288,7 +288,7 @@ async def _ask_for_clients(clients: Clients, state: ClusterState) -> None:
 
     await asyncio.gather(*[ask(each) for each in state.answering()])
     errors = {each.clients.error for each in state.members if each.clients and each.clients.error}
-    state.unknown += [f"stalled watchers and heavy listers: {error}" for error in sorted(errors)]
+    state.unknown += [f"stalled watchers, heavy listers and limits: {error}" for error in sorted(errors)]
 
 
 async def _ask_for_prefix_warning(clients: Clients, state: ClusterState) -> None:

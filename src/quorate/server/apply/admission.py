@@ -19,7 +19,7 @@ from typing import Final
 
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
-from quorate.sched.limit_table import ADMISSION, PROPOSALS
+from quorate.sched.limit_table import ADMISSION, PROPOSALS, Limit
 from quorate.sched.limits import ADMISSION_WAIT_NS, COUNTED_REQUEST_BYTES, PENDING_WRITE_BYTES, QUANTUM_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.overdue import Overdue
@@ -33,11 +33,11 @@ ENTRY_COST: Final = 512  # an entry takes about as long as this many more bytes 
 
 
 class _Flow:
-    """One connection's waiting proposals, oldest first, with the bytes that each is charged to the budget."""
+    """One connection's waiting proposals, oldest first, each with its charge and the limit that it waits for."""
 
     def __init__(self, client: str) -> None:
         self.client = client
-        self.waiting: OrderedDict[Pending, int] = OrderedDict()
+        self.waiting: OrderedDict[Pending, tuple[int, Limit]] = OrderedDict()
         self.cost = 0  # of all of them
         self.deficit = QUANTUM_BYTES
 
@@ -89,13 +89,13 @@ class Admission:
             flow.deficit -= cost
             pending.position = self.window.position
             return True
-        size = len(pending.data) + PENDING_WRITE_BYTES
-        if self._budget.used >= self._budget.limit:
+        size, is_full = len(pending.data) + PENDING_WRITE_BYTES, self._budget.used >= self._budget.limit
+        if is_full:
             # The call keeps the request too, and has charged it to the budget for requests only if it is long.
             size += 0 if len(pending.data) >= COUNTED_REQUEST_BYTES else len(pending.data)
             if pending.kind in (PUT, TXN) and not isinstance(pending.request, KeyWrite):
                 pending.request = None  # it can be many times larger than its bytes, so it is parsed again
-        flow.waiting[pending] = size
+        flow.waiting[pending] = (size, PROPOSALS if is_full or not self._fair else ADMISSION)
         flow.cost += cost
         self._waiting_bytes += size
         self._budget.release(client, -size)
@@ -136,11 +136,10 @@ class Admission:
     def remove(self, pending: Pending) -> None:
         """End a proposal's wait."""
         flow = self._flows[pending.done.peer()]
-        size = flow.waiting.pop(pending)
+        size, limit = flow.waiting.pop(pending)
         flow.cost -= _cost(pending)
         budget, now_ns = self._budget, self._loop.monotonic_ns()
         if flow.client:
-            limit = PROPOSALS if budget.used - self._waiting_bytes >= budget.limit else ADMISSION
             budget.actions.waited(limit, flow.client, now_ns - pending.arrived_ns)
         self._waiting_bytes -= size
         budget.release(flow.client, size)
