@@ -42,6 +42,7 @@ MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not h
 RESERVE_BYTES: Final = MIB  # of unread responses, and of requests in addition to one message
 STRICT_RESERVE_BYTES: Final = 32 * KIB  # of requests under a memory limit, once the reserves have doubled the budget
 SHORT_RESPONSE_BYTES: Final = 256 * KIB
+QUEUED_READS_BYTES: Final = 2 * MIB  # of the first steps of its long reads that wait for their turn
 SHORT_KEY_BYTES: Final = KIB
 
 # One stream or call.

@@ -131,6 +131,11 @@ class Scheduler:
         """Return whether anything is ready to run."""
         return bool(self._jobs or self._consensus or self._background)
 
+    def queued(self, client: str) -> int:
+        """Return the number of a client's jobs that are ready to run."""
+        queue = self._jobs.get(client)
+        return 0 if queue is None else len(queue)
+
     def waiting(self) -> int:
         """Return the number of jobs and calls, the blocked ones included."""
         jobs = [*self._jobs.values(), *self._blocked.values()]

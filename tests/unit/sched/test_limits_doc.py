@@ -15,7 +15,7 @@ GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
 # docs/reference/limits.md omits these internal tuning values, because clients cannot observe them.
 INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
-    "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
+    "QUEUED_CALL_BYTES", "QUEUED_READS_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
     "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 
 import pytest
 
 from quorate.errors import RESOURCE_EXHAUSTED
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest, RequestOp, TxnRequest
+from quorate.sched.limits import QUEUED_READS_BYTES
 from quorate.server.shared.entry import TXN
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Node
@@ -50,6 +52,23 @@ def assert_idle(node: Node) -> None:
     assert node.server.long_reads() == 0
     assert node.server.budgets.responses.used == 0
     assert node.server.reads.responses.queue.first is None
+
+
+@pytest.mark.parametrize("request_", [SORTED, LIST])
+def test_reads_that_wait_for_their_clients_turn_hold_little_memory(request_: RangeRequest | TxnRequest) -> None:
+    node = filled(0, range_part_rows=5)
+    for number in range(30):
+        node.put(b"k%04d" % number, bytes(20_000))
+    request_ = type(request_).FromString(request_.SerializeToString())
+    (request_ if isinstance(request_, RangeRequest) else request_.success[0].request_range).serializable = True
+    tracemalloc.start()
+    readers = [send(node, request_, Reader()) for _ in range(200)]
+    used = tracemalloc.get_traced_memory()[0]
+    tracemalloc.stop()
+    assert used < 3 * QUEUED_READS_BYTES
+    read(node, readers, 60 * SECOND)
+    assert {reader.received for reader in readers} == {at_once(node, request_)}
+    assert_idle(node)
 
 
 @pytest.mark.parametrize("seed", range(16))

@@ -24,7 +24,7 @@ from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limit_actions import CANCELED
 from quorate.sched.limit_table import COMPACTION_WAIT
-from quorate.sched.limits import COMPACTION_WAIT_NS, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
+from quorate.sched.limits import COMPACTION_WAIT_NS, QUEUED_READS_BYTES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE
 from quorate.sched.thresholds import thresholds
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
@@ -140,6 +140,7 @@ class Response(WaitingRead):
         """Run the first steps immediately, for up to STEP_NS, and schedule the rest.
 
         If other jobs are waiting, only one step runs now, because many clients may request large ranges at once.
+        What it has read is not charged yet, so a read that must wait behind many others of its client drops it.
         """
         deadline_ns = self.started_ns + STEP_NS
         try:
@@ -154,8 +155,14 @@ class Response(WaitingRead):
                 raise
             self.on_exception(error)
             return
-        self.pause()
-        self.shared.loop.scheduler.add(self)
+        scheduler = self.shared.loop.scheduler
+        can_restart = self.request is not None and not self.sending and self._joined is None and self._wait is None
+        if can_restart and self.needed * scheduler.queued(self.client) > QUEUED_READS_BYTES:
+            self.close()
+            self._waited().state = _QUEUED
+        else:
+            self.pause()
+        scheduler.add(self)
 
     def step(self) -> int:
         """Gather, join or send the next chunk."""
