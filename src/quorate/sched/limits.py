@@ -91,7 +91,7 @@ QUICK_HANDSHAKE_BYTES: Final = 12 * KIB  # enough for a chain of four certificat
 HANDSHAKE_NS: Final = 120 * SECOND  # each of: TLS; preface and first SETTINGS; a pause in an HTTP/1.1 header
 SETTINGS_MAX: Final = 64  # in one frame; HTTP/2 defines 6
 STREAMS_BASE: Final = 10_000  # of one connection are always allowed
-STREAM_BYTES: Final = 4 * KIB  # charged for each further one
+STREAM_BYTES: Final = 16 * KIB  # charged for each further one: the objects of a waiting Lock call
 
 
 class Limits:

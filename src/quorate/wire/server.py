@@ -69,6 +69,7 @@ class ServerConnection(Connection):
         self._checked_ns = clock()  # see `_check_limits`
         self._delayed_by: Limit | None = None  # at that time
         self._delayed_checks = 0
+        self._used_all_streams = False  # since then
         self._bdp_left = 0  # bytes to send before the BDP ping is acknowledged; 0 if there is no such ping
         # Scheduling
         self._waiting: dict[int, tuple[Stream, bytes]] = {}  # by stream id, in order
@@ -94,7 +95,10 @@ class ServerConnection(Connection):
         if stream_id != self.peer_last_id + 2 and stream_id != 1:
             self._note_gap(self.peer_last_id + 2 - (self.peer_last_id + 1) % 2, stream_id - 2)
         self.peer_last_id = stream_id
-        if stream_id > self._refuse_after or len(self.streams) >= self._allowance.count:
+        free = self._allowance.count - len(self.streams)
+        if free == 1:
+            self._used_all_streams = True
+        if stream_id > self._refuse_after or free <= 0:
             if stream_id <= self._refuse_after:
                 self.note(STREAMS, REFUSED)
             self.charge()
@@ -358,7 +362,7 @@ class ServerConnection(Connection):
             self.put(frames.settings_frame([(frames.SET_MAX_CONCURRENT_STREAMS, self._allowance.count)]))
         limit = self._delaying_limit()
         self._delayed_checks = self._delayed_checks + 1 if limit is self._delayed_by else 0
-        self._delayed_by = limit
+        self._delayed_by, self._used_all_streams = limit, False
         if limit is not None and self._delayed_checks == 1:
             self.note(limit, DELAYED)
 
@@ -369,7 +373,7 @@ class ServerConnection(Connection):
             return PROPOSALS
         if self.over_budget() or (self._waiting and self.queued_bytes > self.limits.max_queued_bytes):
             return UNSENT_RESPONSES
-        return STREAMS if len(self.streams) >= self._allowance.count else None
+        return STREAMS if self._used_all_streams or len(self.streams) >= self._allowance.count else None
 
     def pinged(self, payload: bytes) -> None:
         """Acknowledge a PING, now or later, and enforce the keepalive policy (grpc-go: handlePing)."""

@@ -2,10 +2,11 @@
 
 etcd allows any number. Here a flood of short calls waits in the client, where it costs the member nothing. But lasting
 streams, such as watches and waiting locks, must not take the place of further calls. So unless --max-concurrent-streams
-is set, the allowance grows with them, in steps, while the budget for requests has room. It shrinks only when a whole
-step stays free, so that streams in flight are not refused.
+is set, the allowance grows with them, in steps. It shrinks only when a whole step stays free, so that streams in flight
+are not refused.
 
-Streams beyond STREAMS_BASE are charged to that budget.
+Streams beyond STREAMS_BASE are charged to the budget for requests. The allowance grows only if that has room for the
+others too, because they can take much of a small member's memory.
 """
 
 from __future__ import annotations
@@ -36,9 +37,10 @@ class StreamAllowance:
         if self._grows:
             self.count = min(self.count, _allowance(len(streams)))
             if self.count < _allowance(len(streams)):
-                wanted = _allowance(sum([1 for each in streams.values() if each.bidi or each.id <= self._last_id]))
-                if wanted > self.count and self._budget.has_room((wanted - len(streams)) * STREAM_BYTES):
-                    self.count = wanted
+                lasting = sum([1 for each in streams.values() if each.bidi or each.id <= self._last_id])
+                needed = (self.count + STEP) * STREAM_BYTES - self._charged
+                if self.count < _allowance(lasting) and self._budget.has_room(needed):
+                    self.count += STEP
         self._last_id = last_id
         return self.count != before
 

@@ -395,19 +395,18 @@ def test_watchers_wait_for_a_large_revision_until_others_have_read_theirs(small,
 # Streams and connections
 
 
-@pytest.mark.parametrize(
-    "either", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])], indirect=True
-)
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])])
 @like_etcd(table.STREAMS)
-def test_connection_serves_calls_beside_more_than_ten_thousand_watch_streams(either):
-    request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"idle"))
-    with Client(either.endpoint, [("grpc.use_local_subchannel_pool", 1)]) as client:
+def test_connection_serves_calls_beside_more_than_ten_thousand_watch_streams(kind, request):
+    member = request.getfixturevalue("large" if kind == "quorate" else "upstream")
+    create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"idle"))
+    with Client(member.endpoint, [("grpc.use_local_subchannel_pool", 1)]) as client:
         watch, watches = client.channel.unary_stream(*parts("Watch/Watch")), []
         while len(watches) <= table.STREAMS.value.number:
-            watches += (batch := [watch(request, timeout=10 * LIMIT_S) for _ in range(100)])
+            watches += (batch := [watch(create, timeout=10 * LIMIT_S) for _ in range(100)])
             assert all(next(each).created for each in batch)
         assert client.call("KV/Put", pb.PutRequest(key=b"k"), LIMIT_S).header.revision
-    until(lambda: either.watchers() == 0, LIMIT_S)
+    until(lambda: member.watchers() == 0, LIMIT_S)
 
 
 @case(table.STREAMS)
