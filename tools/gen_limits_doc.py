@@ -134,7 +134,10 @@ def budgets() -> list[str]:
     return [
         "## Capacity limits",
         declared(limit_table.CAPACITY),
-        text(f"""Each stream beyond {limits.STREAMS_BASE:,} takes {size(limits.STREAM_BYTES)} of `requests`. Of the
+        text(f"""Each stream beyond {limits.STREAMS_BASE:,} takes {size(limits.STREAM_BYTES)} of `requests`. A
+            connection gets more streams only if all of its streams would fit, so not under a memory limit
+            below 700 MiB.
+            Of the
             descriptors, peers keep 1/16 (at least {PEER_CONNECTIONS}, at most 1/4), and the metrics ports a quarter as
             many."""),
         "### Memory budgets",
@@ -151,11 +154,13 @@ def budgets() -> list[str]:
             {size(limits.RESERVE_BYTES + CONNECTION.max_receive_bytes)} of requests, responses of up to
             {size(limits.SHORT_RESPONSE_BYTES)}, and keys of up to {size(limits.SHORT_KEY_BYTES)}.""",
             """Writes beyond `proposals` wait in the room that `requests` has left, or under a memory limit in the
-            [pool](#the-shared-pool). At twice the size of `proposals`, HTTP/2 flow control stops the connections that
+            [pool](#the-shared-pool). If that is full, they may still exceed `proposals` by the size of `requests`.
+            At twice the size of `proposals`, HTTP/2 flow control stops the connections that
             hold the most. A waiting write takes about twice its size, because its request is kept too.
             The wait counts toward the request timeout.""",
             f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. A read that
-            waits for it may start again at a later revision. If a stalled client's responses hold memory that a read
+            waits for it may start again at a later revision. It can wait for as long as slow clients need to read,
+            and delays later large reads meanwhile. If a stalled client's responses hold memory that a read
             needs, they are canceled. If another client has borrowed the pool, one client's reads get
             1/{limits.RESPONSES_SHARES} of this budget.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
@@ -256,8 +261,8 @@ def sizing() -> list[str]:
         items(
             """The events of the largest watched revision, because one revision may exceed `watch_revisions`. With
             `prev_kv`, deleting a prefix produces events as large as its values. JSON makes them larger still.""",
-            """A few messages and the socket buffers of each connection. Small requests are served even when a budget
-            is exhausted.""",
+            """A few messages and the socket buffers of each connection, because small requests are served even when a
+            budget is exhausted. Allow 3 MiB for each connection that reads values of 1 MB at the same time.""",
             f"Recently deleted keys, if they are very long: up to {size(thresholds().count_log_bytes)}.",
             """Messages received from peers. Each peer listener has its own budgets, which are not scaled, so allow
             only members to reach the peer port.""",

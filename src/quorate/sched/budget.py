@@ -38,7 +38,7 @@ class Budget:
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
         self.pool: Pool | None = None  # set if this budget may exceed its limit while the pool has free memory
         self.lender: Budget | None = None  # the budget that covers what this one uses beyond its limit
-        self.borrower: Budget | None = None  # the budget whose lender this is
+        self.borrower: Budget | None = None  # the budget that borrows from this one, if there is no pool
         self.holders: dict[Holder, None] = {}  # those with more than RESERVE_BYTES
 
     def exhausted(self) -> bool:
@@ -51,6 +51,16 @@ class Budget:
         if borrower is not None and borrower.used > borrower.limit:
             used += borrower.used - borrower.limit
         return used + size <= self.limit or (self.pool is not None and self.pool.lends(size))
+
+    def can_borrow(self) -> bool:
+        """Return whether work that has exhausted this budget may wait in the `lender`.
+
+        With a pool, that is as much as the lender's size, so that reads that fill the pool do not stop a few writes.
+        """
+        lender = self.lender
+        if lender is None:
+            return False
+        return not lender.exhausted() if self.pool is None else self.used < self.limit + lender.limit
 
     def may_hold(self, held: int, added: int, connection: limits.Limits) -> bool:
         """Return whether a connection may keep `held` bytes of requests, of which it has just been charged `added`.

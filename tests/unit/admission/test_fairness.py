@@ -1,5 +1,7 @@
 """Which of several connections' writes a member applies first, and which it refuses."""
 
+from collections import Counter
+
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND
@@ -87,6 +89,15 @@ def test_writes_beyond_the_budget_wait_in_that_for_requests(node):
     finish(node)
     assert [each.revision for each in writes] == list(range(2, 102))
     assert budgets.requests.has_room(5_000_000)
+
+
+def test_some_writes_wait_although_reads_have_filled_the_pool():
+    node = Node(config=ServerConfig(memory_bytes=384 << 20)).start()
+    budgets = node.server.budgets
+    budgets.responses.used = budgets.pool.limit
+    writes = [Write(node, f"client {number}", 1_000_000) for number in range(40)]
+    finish(node)
+    assert Counter(each.error for each in writes) == {None: 32, TOO_MANY_REQUESTS: 8}
 
 
 def test_small_writes_count_toward_the_budget_with_their_objects(node):

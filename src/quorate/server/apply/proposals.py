@@ -69,10 +69,7 @@ class Proposals:
 
     def full(self, has_leader: bool) -> bool:
         """Return whether new writes must be refused. With a leader, they can wait in borrowed memory."""
-        if not self.budget.exhausted():
-            return False
-        lender = self.budget.lender
-        return not has_leader or lender is None or lender.exhausted()
+        return self.budget.exhausted() and not (has_leader and self.budget.can_borrow())
 
     def offer(self, node: RawNode, forwards: bool, marked: bool) -> bool:
         """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer.

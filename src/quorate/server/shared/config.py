@@ -181,8 +181,9 @@ class ServerConfig:
             if self.max_response_memory_bytes != RESPONSES_BYTES:
                 budgets.responses.limit = max(self.max_response_memory_bytes, 0)
                 budgets.responses.pool = None
+        budgets.proposals.lender = budgets.requests
         if budgets.proposals.pool is None:
-            budgets.proposals.lender, budgets.requests.borrower = budgets.requests, budgets.proposals
+            budgets.requests.borrower = budgets.proposals
         budgets.requests.strict = budgets.unsent.strict = self.memory_bytes > 0
         return budgets
 
