@@ -109,7 +109,8 @@ def introduction() -> list[str]:
         "## See which limit has acted",
         text(f"""`quorate doctor` shows the recent cases, each with its latest client and a remedy. The member counts
             them in `quorate_limit_actions_total`, with the limit's name and one of these actions: `refused`,
-            `canceled`, `closed`, or `delayed` for over {duration(limit_actions.DELAY_NS)}. It also logs
+            `canceled`, `closed`, or `delayed` for over {duration(limit_actions.DELAY_NS)}. A connection
+            that stays delayed counts once a second. The member also logs
             `{limit_actions.MESSAGE}`, at most every {duration(limit_actions.LOG_INTERVAL_NS)} for each limit and
             action."""),
     ]

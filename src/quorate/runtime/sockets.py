@@ -188,6 +188,8 @@ class Socket:
         data = endpoint.take_output()
         if data:
             write(transport, self.fd, data)
+        if self.read_paused and endpoint.deadline_ns:
+            self.group.arm(self)  # postponed input may have set it
         if endpoint.closed and not endpoint.has_output():
             self._finish(transport)
         return len(data)

@@ -240,10 +240,10 @@ SETTINGS: Final = _declare(Limit(
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
 RESETS: Final = _declare(Limit(
-    "resets", GUARD, "Streams that are reset before any response",
+    "resets", GUARD, "Streams that are reset before the member has responded, or ended them at their deadline",
     Value(_CONNECTION.reset_burst, COUNT, f"{{}}, then {_CONNECTION.resets_per_second} a second"),
     etcd="none",
-    effect="The member stops reading from the connection until the rate allows more.",
+    effect="The member stops reading from the connection until the rate allows more, which delays all its calls.",
     remedy="Make the client cancel fewer calls: give them longer deadlines, and pause before a retry."))
 CONTROL_FRAMES: Final = _declare(Limit(
     "control_frames", GUARD, "HTTP/2 control frames beyond those that calls need",

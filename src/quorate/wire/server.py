@@ -10,7 +10,8 @@ While many of a client's writes wait for the budget for proposals, its connectio
 writes are complete, so they end without further input. Each response, and each tick, checks the window again.
 
 While the bucket for resets is empty, the connection's input waits. A client that cancels many calls in an outage thus
-keeps its watches, and a flood of resets costs as little as if the connection were closed.
+keeps its watches, and a flood of resets costs as little as if the connection were closed. The pauses are short. In
+them, calls reach their deadlines, so a client that only cancels calls at their deadline lags by about that deadline.
 
 grpc-go estimates the bandwidth-delay product (BDP): whenever it receives DATA and has no such ping outstanding, it
 sends a WINDOW_UPDATE and a PING. With one request in flight, that doubles the reads and writes of both sides. So the
@@ -25,6 +26,7 @@ from typing import Final
 
 from quorate import errors
 from quorate.base.gotext import quote
+from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.sched.limit_actions import DELAY_NS, DELAYED, REFUSED
 from quorate.sched.limit_table import HEADERS, PROPOSALS, RESETS, STREAMS, UNSENT_RESPONSES, Limit
@@ -68,7 +70,6 @@ class ServerConnection(Connection):
         self._owes_reset = False  # the latest reset has found the bucket empty
         self._checked_ns = clock()  # see `_check_limits`
         self._delayed_by: Limit | None = None  # at that time
-        self._delayed_checks = 0
         self._used_all_streams = False  # since then
         self._bdp_left = 0  # bytes to send before the BDP ping is acknowledged; 0 if there is no such ping
         # Scheduling
@@ -236,7 +237,13 @@ class ServerConnection(Connection):
         if not self._resets.take():
             self._owes_reset = True
             self._input_deferred = True
+            self._tick_soon(self.clock())
             self.pause_reading(True)
+
+    def _tick_soon(self, now_ns: int) -> None:
+        """Ask for a tick when the bucket has another reset."""
+        due_ns = now_ns + SECOND // self.limits.resets_per_second
+        self.deadline_ns = min(self.deadline_ns or due_ns, due_ns)
 
     def on_next_iteration(self) -> None:
         """Parse the input that was postponed, unless it waits for the bucket of resets."""
@@ -351,6 +358,8 @@ class ServerConnection(Connection):
         if self._owes_reset and self._resets.take():
             self._owes_reset = False
             self.signal()
+        elif self._owes_reset:
+            self._tick_soon(now_ns)
         if (self._waiting or self._throttled) and not self.closed:
             self.signal()  # requests may be waiting for budget that other connections have since released
         if self.draining and not self.closed and now_ns - self._drain_ns >= self.limits.drain_ping_ns:
@@ -361,10 +370,9 @@ class ServerConnection(Connection):
         if self._allowance.update(self.streams, self.peer_last_id):
             self.put(frames.settings_frame([(frames.SET_MAX_CONCURRENT_STREAMS, self._allowance.count)]))
         limit = self._delaying_limit()
-        self._delayed_checks = self._delayed_checks + 1 if limit is self._delayed_by else 0
-        self._delayed_by, self._used_all_streams = limit, False
-        if limit is not None and self._delayed_checks == 1:
+        if limit is not None and limit is self._delayed_by:
             self.note(limit, DELAYED)
+        self._delayed_by, self._used_all_streams = limit, False
 
     def _delaying_limit(self) -> Limit | None:
         if self._owes_reset:

@@ -8,6 +8,7 @@ import gzip
 
 import pytest
 
+from quorate import errors
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import (
@@ -223,9 +224,28 @@ def test_rapid_reset_attack_pauses_reading(how, streams):
     for second in (1, 2, 3):
         server.wait(1)
         assert (len(ended), conn.reading_paused) == (10_001 + 200 * second, True)
-    assert server.actions() == {("resets", "delayed"): 1}
+    assert server.actions() == {("resets", "delayed"): 2}
     server.wait(2)
     assert (len(ended), conn.reading_paused, conn.closed) == (11_000, False, False)
+
+
+def test_client_that_cancels_calls_at_their_deadline_lags_by_little_more_than_that():
+    server = connected_server(Limits(max_concurrent_streams=1000))
+    conn, block = server.conn, encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"50m")))
+    unread = []
+    for millisecond in range(4000):  # one call in each, which is canceled after 49
+        stream = 2 * millisecond + 1
+        unread.append(frame(HEADERS, FLAG_END_HEADERS, stream, block) + data(stream, b""))
+        unread[-1] += frame(RST_STREAM, 0, stream - 98, u32(8)) if millisecond >= 49 else b""
+        if not conn.reading_paused:
+            conn.receive(b"".join(unread))
+            unread = []
+        server.clock.now_ns += SECOND // 1000
+        if millisecond % 10 == 0 and 0 < conn.deadline_ns <= server.clock.now_ns:
+            conn.tick(server.clock.now_ns)
+        conn.take_output()
+        assert stream - conn.peer_last_id < 2 * 100
+    assert server.method("Hang").handled[errors.CANCELED] < 1000 + 4 * 200 + 2
 
 
 def test_reading_pauses_if_the_last_frame_of_a_read_empties_the_bucket_of_resets():

@@ -81,12 +81,12 @@ def test_lasting_streams_raise_the_allowance_until_they_end(path, seconds):
     assert (client.allowed, budget.used) == (STREAMS_BASE, 0)
 
 
-def test_allowance_stays_while_the_budget_is_short_and_the_delay_is_counted_once():
+def test_allowance_stays_while_the_budget_is_short_and_the_delay_is_counted():
     client = Client()
     client.server.stats.requests.limit = 200 * MIB
     client.fill(BIDI, 12_000)
     client.wait(5)
-    assert (client.allowed, client.server.actions()) == (STREAMS_BASE, {("streams", "delayed"): 1})
+    assert (client.allowed, client.server.actions()) == (STREAMS_BASE, {("streams", "delayed"): 4})
     client.server.stats.requests.limit = 250 * MIB
     client.wait(2)
     assert client.allowed == 15_000
@@ -98,7 +98,7 @@ def test_flood_of_short_calls_that_keeps_using_all_streams_is_counted():
         client.fill(HANG, 10)
         client.server.service.hanging.pop()[0].complete(b"")
         client.wait()
-    assert client.server.actions() == {("streams", "delayed"): 1}
+    assert client.server.actions() == {("streams", "delayed"): 2}
 
 
 def test_flag_sets_a_fixed_allowance_whose_streams_are_charged_too():
