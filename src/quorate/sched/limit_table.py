@@ -240,7 +240,7 @@ SETTINGS: Final = _declare(Limit(
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
 RESETS: Final = _declare(Limit(
-    "resets", GUARD, "Streams that are reset before the member has responded, or ended them at their deadline",
+    "resets", GUARD, "Streams that are reset before any response, and before their deadline",
     Value(_CONNECTION.reset_burst, COUNT, f"{{}}, then {_CONNECTION.resets_per_second} a second"),
     etcd="none",
     effect="The member stops reading from the connection until the rate allows more, which delays all its calls.",

@@ -423,7 +423,7 @@ class Connection(AbuseLimits):
         if stream is None:
             self.charge()
             return
-        if not stream.began:
+        if not stream.began and not 0 < stream.deadline_ns <= self.clock():  # the next tick would have ended it anyway
             self.charge_reset()
         self.forget(stream)
         stream.aborted(int.from_bytes(payload, "big"))

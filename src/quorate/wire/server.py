@@ -96,10 +96,9 @@ class ServerConnection(Connection):
         if stream_id != self.peer_last_id + 2 and stream_id != 1:
             self._note_gap(self.peer_last_id + 2 - (self.peer_last_id + 1) % 2, stream_id - 2)
         self.peer_last_id = stream_id
-        free = self._allowance.count - len(self.streams)
-        if free == 1:
+        if len(self.streams) + 1 == self._allowance.count:
             self._used_all_streams = True
-        if stream_id > self._refuse_after or free <= 0:
+        if stream_id > self._refuse_after or len(self.streams) >= self._allowance.highest:
             if stream_id <= self._refuse_after:
                 self.note(STREAMS, REFUSED)
             self.charge()

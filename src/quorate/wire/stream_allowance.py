@@ -2,8 +2,8 @@
 
 etcd allows any number. Here a flood of short calls waits in the client, where it costs the member nothing. But lasting
 streams, such as watches and waiting locks, must not take the place of further calls. So unless --max-concurrent-streams
-is set, the allowance grows with them, in steps. It shrinks only when a whole step stays free, so that streams in flight
-are not refused.
+is set, the allowance grows with them, in steps. When they end, it shrinks again. But only streams beyond the highest
+allowance are refused, because the client may have sent many before it learns of that.
 
 Streams beyond STREAMS_BASE are charged to the budget for requests. The allowance grows only if that has room for the
 others too, because they can take much of a small member's memory.
@@ -25,6 +25,7 @@ class StreamAllowance:
 
     def __init__(self, limits: Limits, budget: Budget) -> None:
         self.count = limits.max_concurrent_streams
+        self.highest = self.count
         self._grows = limits.streams_grow
         self._budget = budget
         self._charged = 0
@@ -41,6 +42,7 @@ class StreamAllowance:
                 needed = (self.count + STEP) * STREAM_BYTES - self._charged
                 if self.count < _allowance(lasting) and self._budget.has_room(needed):
                     self.count += STEP
+                    self.highest = max(self.highest, self.count)
         self._last_id = last_id
         return self.count != before
 

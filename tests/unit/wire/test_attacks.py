@@ -8,7 +8,6 @@ import gzip
 
 import pytest
 
-from quorate import errors
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import (
@@ -245,7 +244,18 @@ def test_client_that_cancels_calls_at_their_deadline_lags_by_little_more_than_th
             conn.tick(server.clock.now_ns)
         conn.take_output()
         assert stream - conn.peer_last_id < 2 * 100
-    assert server.method("Hang").handled[errors.CANCELED] < 1000 + 4 * 200 + 2
+
+
+@pytest.mark.parametrize(("waited_ms", "pauses"), [(199, True), (200, False)])
+def test_reset_is_charged_until_the_deadline_of_its_call(waited_ms, pauses):
+    server = connected_server(Limits(max_concurrent_streams=2000))
+    block = encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"200m")))
+    for first in (1, 4001):
+        streams = range(first, first + 4000, 2)
+        server.conn.receive(b"".join(frame(HEADERS, FLAG_END_HEADERS, each, block) for each in streams))
+        server.clock.now_ns += waited_ms * SECOND // 1000
+        server.conn.receive(b"".join(frame(RST_STREAM, 0, each, u32(8)) for each in streams))
+    assert server.conn.reading_paused == pauses
 
 
 def test_reading_pauses_if_the_last_frame_of_a_read_empties_the_bucket_of_resets():

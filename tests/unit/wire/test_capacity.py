@@ -79,6 +79,8 @@ def test_lasting_streams_raise_the_allowance_until_they_end(path, seconds):
         conn.receive(frames.rst_stream(stream, frames.CANCEL))
     client.wait()
     assert (client.allowed, budget.used) == (STREAMS_BASE, 0)
+    client.allowed = 11_000  # as if the client had sent these before it learned of the lower allowance
+    client.fill(path, 11_000)
 
 
 def test_allowance_stays_while_the_budget_is_short_and_the_delay_is_counted():
