@@ -93,8 +93,13 @@ class Health:
         for member in state.members:
             member.growth = self._recorder.growth(member.endpoint)
         found = [asdict(finding) for finding in run_checks(state)]
-        notes = {"limits": [asdict(note) for note in limit_notes(state)], "unknown": state.not_checked()}
-        return {"findings": found, "checks": len(CHECKS), **notes, "leases": state.leases}
+        unknown = state.not_checked()
+        notes = [
+            {"severity": "note", "texts": [f"The limit `{note.limit}` has acted.", *note.texts], "advice": note.remedy}
+            for note in limit_notes(state)
+        ]
+        notes += [{"severity": "note", "text": f"Not checked: {text}"} for text in unknown]
+        return {"findings": found, "checks": len(CHECKS), "notes": notes, "unknown": unknown, "leases": state.leases}
 
     def _outline(self) -> object:
         """Return the members, their reachability and state, and the leader. A change invalidates the findings."""

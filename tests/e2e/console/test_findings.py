@@ -51,7 +51,7 @@ def page(browser: Browser, served: Console) -> Iterator[Browser]:
     metrics["members"] *= 7
     metrics["series"] = {name: lines * 7 for name, lines in metrics["series"].items()}
     findings = [dict(zip(("check", "severity", "text", "advice"), each, strict=True)) for each in FINDINGS]
-    found = {"findings": findings, "limits": [], "unknown": []}
+    found = {"findings": findings, "notes": [], "unknown": []}
     browser.size(390, 700)
     browser.run("window.stale = true")
     browser.open(served.next_address())
@@ -89,11 +89,11 @@ def test_findings_with_the_same_check_severity_and_fix_are_one_entry(page: Brows
 def test_limit_that_has_acted_is_shown_but_is_no_problem(page: Browser, served: Console, member: Member) -> None:
     with Client(member.endpoint) as client, pytest.raises(grpc.RpcError):
         client.call("Cluster/MemberAdd", MemberAddRequest(peerURLs=["x" * 9000]))
-    (note,) = until(lambda: served.get("findings?again=1")["limits"])
-    page.run(f"Object.assign(responses['api/findings?'], {json.dumps({'findings': [], 'limits': [note]})})")
+    (note,) = until(lambda: [each for each in served.get("findings?again=1")["notes"] if "advice" in each])
+    page.run(f"Object.assign(responses['api/findings?'], {json.dumps({'findings': [], 'notes': [note]})})")
     page.until(f"{TEXT}.includes('No problems found')")
     title, case, remedy = re.split("\n+", page.run("document.querySelector('.findings').innerText"))
-    assert title == "Note: the limit member_request has acted."
+    assert title == "The limit member_request has acted."
     assert case.startswith("m1 refused a request of client 127.0.0.1:")
     assert remedy == MEMBER_REQUEST.remedy
 

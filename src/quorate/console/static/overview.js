@@ -66,8 +66,7 @@ class Overview extends HTMLElement {
 				...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` })),
 			];
 			title = verdict(all, found.unknown);
-			all.push(...found.limits.map(limitNote));
-			all.push(...found.unknown.map((text) => ({ severity: "note", text: `Not checked: ${text}` })));
+			all.push(...found.notes);
 			this.again.title = `${found.checks} checks`;
 		} catch (error) {
 			if (error.status === 403) title = "Permission denied";
@@ -174,10 +173,6 @@ export function summary({ members, margin, leader, loading }) {
 export function grouped(findings) {
 	const groups = Map.groupBy(findings, ({ check, severity, advice }) => `${check} ${severity} ${advice}`);
 	return [...groups.values()].map((group) => ({ ...group[0], texts: group.map(({ text }) => text) }));
-}
-
-function limitNote({ limit, texts, remedy }) {
-	return { severity: "note", texts: [`Note: the limit \`${limit}\` has acted.`, ...texts], advice: remedy };
 }
 
 // A failed request has no `check` or `advice`.

@@ -618,12 +618,6 @@ def saturation(state: ClusterState) -> Found:
             yield WARNING, text, advice
 
 
-def has_refused_connections(state: ClusterState, member: MemberState) -> bool:
-    """Return whether the member has recently refused a client for lack of file descriptors."""
-    refused_s = member.metrics.value(f"{CONNECTIONS}_last_refusal_timestamp_seconds") if member.metrics else 0
-    return bool(refused_s) and state.now.timestamp() + member.clock_s - refused_s < thresholds.RECENT_REFUSAL_S
-
-
 def descriptors(state: ClusterState) -> Found:
     """Members that refuse clients, or are close to their limit of client connections or file descriptors."""
     advice = "Look for clients that leak connections, or raise the open-file limit (LimitNOFILE= in systemd)."
@@ -631,7 +625,8 @@ def descriptors(state: ClusterState) -> Found:
         used, limit = metrics.value("process_open_fds"), metrics.value("process_max_fds")
         clients, allowed = metrics.value(CONNECTIONS), metrics.value(f"{CONNECTIONS}_limit")
         load = f"{clients:.0f} client connections; its {limit:.0f} file descriptors allow about {allowed:.0f}"
-        if has_refused_connections(state, member):
+        refused_s = metrics.value(f"{CONNECTIONS}_last_refusal_timestamp_seconds")
+        if refused_s and state.now.timestamp() + member.clock_s - refused_s < thresholds.RECENT_REFUSAL_S:
             severity = ERROR if clients > thresholds.DESCRIPTOR_SHARE * allowed else WARNING
             yield severity, f"{member.label} has recently refused clients, and now has {load}", advice
         elif allowed and clients > thresholds.DESCRIPTOR_SHARE * allowed:
