@@ -30,12 +30,14 @@ from typing import Final, Generic, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from quorate import errors
-from quorate.api.decode_errors import strict_error, unary_error
+from quorate.api.decode_errors import TOO_DEEP, strict_error, unary_error
 from quorate.api.served_calls import failover_error, state_error
 from quorate.auth.needs import ANONYMOUS
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.sched.limit_actions import REFUSED
+from quorate.sched.limit_table import TXN_DEPTH
 from quorate.sched.thresholds import thresholds
 from quorate.server.core import Server
 from quorate.server.shared.state import NO_QUORUM, SERVING
@@ -199,7 +201,10 @@ class UnaryMethod(Generic[M]):
         try:
             request = self.parse(raw)
         except DecodeError:
-            call.fail(unary_error(self.message, raw))
+            error = unary_error(self.message, raw)
+            if error.text.endswith(TOO_DEEP):  # only transactions nest
+                guard.server.budgets.actions.note(TXN_DEPTH, REFUSED, call.peer())
+            call.fail(error)
             return
         if self.logged:
             request.DiscardUnknownFields()

@@ -26,6 +26,7 @@ from google.protobuf.message import Message
 from quorate.errors import INTERNAL, RpcError
 from quorate.proto.fields import is_repeated
 
+TOO_DEEP: Final = "proto: message nested too deep"
 _EOF: Final = "unexpected EOF"
 _OVERFLOW: Final = "proto: integer overflow"
 _NEGATIVE: Final = "proto: negative length found during unmarshaling"
@@ -141,7 +142,7 @@ class _Walk:
     def message(self, descriptor: Descriptor, at: int, end: int, depth: int) -> None:
         """Check a message, and those in it."""
         if depth > _MAX_DEPTH:
-            raise _Complaint("proto: message nested too deep")
+            raise _Complaint(TOO_DEEP)
         while at < end:
             start = at
             tag, at = self._varint(at, end)

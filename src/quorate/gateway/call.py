@@ -16,7 +16,7 @@ from quorate.gateway.lines import LineWriter, split
 from quorate.gateway.routes import Route
 from quorate.interfaces import Loop, Timer
 from quorate.sched.budget import Budgets
-from quorate.sched.limit_actions import CANCELED
+from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
 from quorate.sched.limit_table import STREAMS
 from quorate.sched.limits import CONTROL_BACKLOG_BYTES, QUEUED_CALL_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job, Scheduler
@@ -99,6 +99,7 @@ class Shared:
     ) -> None:
         self.stats = TransportStats(budgets)
         self.clock = loop.monotonic_ns
+        self.later = loop.later
         self.scheduler = loop.scheduler
         self.last = Piece(b"")  # the shared part of the last message; all observers of an election get the same bytes
         self.slots = slots
@@ -326,6 +327,12 @@ class GatewayCall(ServerCall):
         """Call the method once a slot is free. `message` is a unary method's request, or None for a stream."""
         self._kept.append(lambda: self._begin_method(message))
         self._shared.slots.acquire(self)
+        if self._kept:
+            self._shared.later(DELAY_NS, self._note_wait)
+
+    def _note_wait(self) -> None:
+        if self._kept and not self.ended:
+            self._shared.stats.actions.note(STREAMS, DELAYED, self.peer())
 
     def enter(self) -> None:
         """Replay the queued events, now that the call has a slot."""

@@ -18,8 +18,9 @@ from google.protobuf.message import Message
 
 from quorate.base.gotext import quote
 from quorate.gateway import base64
-from quorate.gateway.gojson import NOTHING, JsonError, Value
+from quorate.gateway.gojson import NOTHING, TooLargeError, Value
 from quorate.proto.fields import is_repeated
+from quorate.sched.limit_table import TXN_DEPTH
 
 MAX_DEPTH: Final = 100
 """The maximum nesting of messages. The protobuf parser that reads them next allows no more."""
@@ -85,7 +86,7 @@ def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
     if value.raw != b"{":
         raise _unexpected(value)
     if depth > MAX_DEPTH:
-        raise JsonError("proto: exceeded max recursion depth")
+        raise TooLargeError(TXN_DEPTH, "proto: exceeded max recursion depth")  # only transactions nest
     fields = fields_of(message)
     seen: set[str] = set()
     inside = value.inside

@@ -124,7 +124,8 @@ STREAMS: Final = _declare(Limit(
     Value(limits.STREAMS_BASE, COUNT,
           "{}, and more for lasting streams while `requests` has room; or `--max-concurrent-streams`"),
     etcd="`--max-concurrent-streams`",
-    effect="Further calls wait in the client. JSON calls wait only if the flag is set, and all of them share it.",
+    effect="Further calls wait in the client, so a connection that uses all its streams counts as delayed. "
+           "JSON calls wait only if the flag is set, and all of them share it.",
     remedy=f"Close unused watches, raise --max-concurrent-streams if it is set, or {_MORE_MEMORY}."))
 CONNECTIONS: Final = _declare(Limit(
     "connections", CAPACITY, "Client connections",
@@ -145,7 +146,7 @@ TXN_DEPTH: Final = _declare(Limit(
     "txn_depth", GUARD, "Nesting depth of a transaction",
     Value(limits.MAX_TXN_LEVELS, COUNT),
     etcd="`--max-txn-ops`",
-    effect="`too many operations in txn request`",
+    effect="`too many operations in txn request`, or a decoding error if it is nested still deeper",
     remedy="Nest the transaction less deeply."))
 MEMBER_REQUEST: Final = _declare(Limit(
     "member_request", GUARD, "Size of a `MemberAdd` or `MemberUpdate` request",

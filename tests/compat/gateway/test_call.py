@@ -191,6 +191,17 @@ def test_txn_response_counts_against_memory_limit_until_client_reads_it() -> Non
     assert node.server.reads.responses.memory.used == 0
 
 
+def test_long_wait_for_a_slot_is_counted() -> None:
+    slots, loop = CallSlots(1), FakeLoop()
+    calls = [call_of(ROUTES["/v3/watch"], loop, slots=slots)[0] for _ in range(3)]
+    for call in calls:
+        call.begin(None)
+    loop.advance(SECOND // 2)
+    calls[0].lost()
+    loop.advance(SECOND)
+    assert [list(call._shared.stats.actions.all) for call in calls] == [[], [], [("streams", "delayed")]]
+
+
 def test_calls_above_concurrency_limit_wait_in_order() -> None:
     """--max-concurrent-streams limits the total number of gateway calls, over all HTTP connections.
 

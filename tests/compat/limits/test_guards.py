@@ -86,8 +86,11 @@ def test_too_deeply_nested_transaction_is_refused(member, connect):
         return SimpleNamespace(SerializeToString=lambda: body)
 
     client, levels = H2(connect(member)), table.TXN_DEPTH.value.number
-    with acts(member, table.TXN_DEPTH, REFUSED, client.address):
+    with acts(member, table.TXN_DEPTH, REFUSED, times=3):
         assert client.call("KV/Txn", nested(levels + 1)) == (3, TOO_MANY_OPERATIONS)
+        assert "nested too deep" in client.call("KV/Txn", nested(60))[1]
+        body = b'{"success":[{"request_txn":' * 60 + b"{}" + b"}]}" * 60
+        assert "recursion depth" in post(member, "/v3/kv/txn", body)[1]
     assert client.call("KV/Txn", nested(levels)) == OK
 
 

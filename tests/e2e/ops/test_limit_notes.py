@@ -73,13 +73,13 @@ def test_unknown_limit_and_action_are_shown_without_control_characters() -> None
     ]
 
 
-def test_refused_connections_are_not_repeated_beside_their_finding() -> None:
+def test_refused_connections_are_a_finding_and_also_a_case() -> None:
     state = state_with([action("connections", "refused"), action("connections", "closed")])
     refusal = f"quorate_client_connections_last_refusal_timestamp_seconds {NOW.timestamp()}\n"
     state.members[0].metrics = Metrics(HEALTHY_METRICS + refusal)
     report = json.loads(as_json(state, run_checks(state)))
     assert [each["check"] for each in report["findings"]] == ["descriptors"]
-    assert [each["action"] for each in report["limit_actions"]] == ["closed"]
+    assert [each["action"] for each in report["limit_actions"]] == ["refused", "closed"]
 
 
 @pytest.mark.process

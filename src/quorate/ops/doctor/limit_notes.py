@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from quorate.base.units import SECOND
 from quorate.ops.doctor import thresholds
-from quorate.ops.doctor.checks import has_refused_connections
 from quorate.ops.probe.state import ClusterState
 from quorate.sched.limit_actions import CANCELED, CLOSED, DELAYED, REFUSED
 from quorate.sched.limit_table import CONNECTIONS
@@ -47,13 +46,12 @@ class Note:
 
 
 def recent_cases(state: ClusterState) -> list[Case]:
-    """Return the recent cases, the latest first, except those that the check `descriptors` reports."""
+    """Return the recent cases, the latest first."""
     cases = [
         Case(member.label, each.limit, each.action, each.count, each.age_nanos // SECOND, each.last_client, each.remedy)
         for member in state.answering()
         for each in (member.clients.limit_actions if member.clients else ())
         if each.age_nanos < thresholds.RECENT_LIMIT_ACTION_S * SECOND
-        and not ((each.limit, each.action) == (CONNECTIONS.name, REFUSED) and has_refused_connections(state, member))
     ]
     return sorted(cases, key=lambda case: case.age_seconds)
 
