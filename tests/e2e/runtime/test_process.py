@@ -304,6 +304,19 @@ def embedded(tmp_path: Path) -> MemberSettings:
     return MemberSettings(server, listen_client_urls=here, listen_peer_urls=here)
 
 
+@pytest.mark.parametrize(("total_mib", "backlog_mib"), [(128, 64), (4096, 64), (16_384, 256)])
+def test_backlog_of_a_connection_grows_with_the_memory_for_clients(tmp_path: Path, total_mib, backlog_mib) -> None:
+    settings = embedded(tmp_path)
+    settings.server.max_client_memory_bytes = total_mib << 20
+    thread = MemberThread(settings, ZapLog([]))
+    thread.begin(30)
+    try:
+        thread.wait(30)
+        assert thread.member.listeners.clients[0].listener.limits.max_queued_bytes == backlog_mib << 20
+    finally:
+        thread.stop()
+
+
 def test_member_starts_and_stops_in_a_thread(tmp_path: Path) -> None:
     for _ in range(2):
         path = tmp_path / "log"

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 
 from quorate.base.dns import Names
-from quorate.runtime.tls import contexts, records
+from quorate.runtime.tls import contexts, records, serve
 from quorate.runtime.tls.info import TlsInfo
 from quorate.sched import limits
 from tests.e2e.tls.certs import Authority, Pair
@@ -467,3 +467,18 @@ def test_member_works_without_a_binding_that_pyopenssl_does_not_need(
             for _ in range(records.BUSY_RECORDS // 2 + 1):
                 connection.request("GET", "/version")
                 assert b"etcdserver" in connection.getresponse().read()
+
+
+def test_wait_in_the_members_own_queue_does_not_count_toward_the_handshake_timeout(
+    authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    queue = serve.TlsGate.queue_handshake
+    monkeypatch.setattr(limits, "HANDSHAKE_NS", 2_000_000_000)
+    delays = iter([2.5])
+    monkeypatch.setattr(
+        serve.TlsGate,
+        "queue_handshake",
+        lambda gate, pipe: gate.loop.aio.call_later(next(delays, 0), queue, gate, pipe),
+    )
+    with embedded(tmp_path, info(authority.issue("server"))) as member:
+        assert served(member.client_port, client_context(authority))
