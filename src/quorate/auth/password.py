@@ -131,9 +131,12 @@ class Passwords:
     def _add(self, job: PasswordJob) -> None:
         if job.call.ended:
             return
+        if self._free_threads and not self._paused:  # so no job waits
+            if self._start(job):
+                self._answer(job)
+            return
         waiting = self._waiting
         waiting.add(job)
-        self._next()
         while waiting.size > RESERVED_BYTES and self._budget.exhausted():
             refused = waiting.newest_of_largest()
             waiting.remove(refused)
@@ -143,22 +146,30 @@ class Passwords:
         """Give waiting jobs their turn while a thread is free."""
         if not self._waiting.count:
             self._random_jobs = 0
-        hits: list[tuple[PasswordJob, bool]] = []
+        hits: list[PasswordJob] = []
         while self._waiting.count and self._free_threads and not self._paused:
             job = self._take()
-            if job.call.is_canceled():
-                continue
-            refuted = self.cache.is_refuted(job.entry)
-            if refuted or self.cache.admit(job.entry):
-                hits.append((job, refuted))
+            if self._start(job):
+                hits.append(job)
                 if len(hits) == HITS_PER_STEP:
                     self._paused = True
                     self._loop.soon(self._resume)
-            else:
-                self._loop.compute(job.run, partial(self._finished, job))
-                self._free_threads -= 1
-        for job, refuted in hits:
-            job.then(not refuted, REPEATED if refuted else None)
+        for job in hits:
+            self._answer(job)
+
+    def _start(self, job: PasswordJob) -> bool:
+        """Give a job its turn. Return whether the cache has its result; otherwise it takes a thread, or is dropped."""
+        if job.call.is_canceled():
+            return False
+        job.refuted = self.cache.is_refuted(job.entry)
+        if job.refuted or self.cache.admit(job.entry):
+            return True
+        self._loop.compute(job.run, partial(self._finished, job))
+        self._free_threads -= 1
+        return False
+
+    def _answer(self, job: PasswordJob) -> None:
+        job.then(not job.refuted, REPEATED if job.refuted else None)
 
     def _resume(self) -> None:
         self._paused = False

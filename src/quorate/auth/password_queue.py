@@ -32,6 +32,7 @@ class PasswordJob:
         self.peer = call.peer()
         self.size = JOB_BYTES * (1 + 2 * request_bytes // JOB_BYTES)  # the request is held both encoded and parsed
         self.waits = False
+        self.refuted = False  # by the cache, at its turn
         self.number = 0  # in the order of arrival
         self.entry = entry  # for the cache; b"" is never cached
         self.run = run
