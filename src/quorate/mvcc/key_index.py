@@ -32,10 +32,12 @@ from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.key_map import KeyMap
+from quorate.mvcc.record import plain_mod_revision
 from quorate.mvcc.revision import revision_key, sub_of, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
 from quorate.mvcc.superseded import Superseded
 from quorate.mvcc.untracked import untracked
+from quorate.mvcc.value_cache import ValueCache
 from quorate.sched.thresholds import thresholds
 
 _ALL: Final = 1 << 60
@@ -185,6 +187,15 @@ class KeyRevisions:
             else:
                 high = middle
         return low
+
+
+class PastPage:
+    """The records of a read at an older revision. The cache has those of unchanged keys; the others are b"" so far."""
+
+    def __init__(self, cache: ValueCache) -> None:
+        self.cache = cache
+        self.records: list[bytes] = []
+        self.cached_bytes = 0
 
 
 class KeyIndex:
@@ -352,32 +363,28 @@ class KeyIndex:
         result.append((entry.main, entry.sub, entry.dead))
         return result
 
-    def page_at(
-        self, start: bytes, end: bytes, rev: int, limit: int, found_keys: list[bytes] | None = None
-    ) -> list[bytes]:
-        """Return the bucket keys of the first `limit` records that [start, end) has at `rev`; 0 means all."""
-        return self.part_at(start, end, rev, limit, _ALL, found_keys)[0]
+    def page_at(self, start: bytes, end: bytes, rev: int, limit: int, page: PastPage | None = None) -> list[bytes]:
+        """Return the bucket keys of the first `limit` records that [start, end) has at `rev`; 0 means all.
+
+        With `page`, each record gets a place in it, and the result omits those that the cache has.
+        """
+        return self.part_at(start, end, rev, limit, _ALL, page)[0]
 
     def part_at(
-        self, start: bytes, end: bytes, rev: int, limit: int, looks: int, found_keys: list[bytes] | None = None
+        self, start: bytes, end: bytes, rev: int, limit: int, looks: int, page: PastPage | None = None
     ) -> tuple[list[bytes], bytes]:
-        """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end.
-
-        The keys that it finds are appended to `found_keys`.
-        """
+        """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
         found: list[bytes] = []
+        count = 0
         step_max = thresholds().index_walk_keys
         step = min(limit, step_max) if limit > 0 else step_max
         while looks > 0:
             step = min(step, looks)
             keys = self.walk(start, end, step)
             for key in keys:
-                main, sub = self.at(key, rev)
-                if main:
-                    found.append(revision_key(main, sub))
-                    if found_keys is not None:
-                        found_keys.append(key)
-                    if len(found) == limit:
+                if self.add_at(key, rev, found, page):
+                    count += 1
+                    if count == limit:
                         return found, key + b"\x00"
             if len(keys) < step:
                 return found, b""
@@ -385,6 +392,20 @@ class KeyIndex:
             looks -= len(keys)
             step = min(step * 2, step_max)
         return found, start
+
+    def add_at(self, key: bytes, rev: int, found: list[bytes], page: PastPage | None) -> bool:
+        """Return whether a key exists at `rev`. If so, add it to `page`, and to `found` unless it is cached."""
+        record = None if page is None else page.cache.get(key)
+        if page is not None and record is not None and 0 < plain_mod_revision(record) <= rev:
+            page.records.append(record)
+            page.cached_bytes += len(record)
+            return True
+        main, sub = self.at(key, rev)
+        if main:
+            found.append(revision_key(main, sub))
+            if page is not None:
+                page.records.append(b"")
+        return main > 0
 
     def count_part(self, start: bytes, end: bytes, rev: int, looks: int) -> tuple[int, bytes]:
         """Count how many of about the next `looks` keys exist at `rev`. Also return the key to resume at."""

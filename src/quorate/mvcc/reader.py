@@ -13,7 +13,7 @@ from collections.abc import Callable
 from quorate.base.histogram import HASH_SECONDS, Histogram
 from quorate.errors import COMPACTED, FUTURE_REV, LocalDamageError
 from quorate.interfaces import Loop
-from quorate.mvcc.key_index import KeyIndex
+from quorate.mvcc.key_index import KeyIndex, PastPage
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import encode_key_value, without_value
@@ -131,9 +131,9 @@ class StoreReader:
         step = 1
         # Only the keys of each step are looked up, because a page of large records ends long before `limit`.
         while step > 0 and index.looked < last_look:
-            keys: list[bytes] = []
-            found, start = index.part_at(start, end, rev, step, last_look - index.looked, keys)
-            records += self._records_at(keys, found, rev)
+            page = PastPage(self.cache)
+            found, start = index.part_at(start, end, rev, step, last_look - index.looked, page)
+            records += self._completed(page, found)
             if not start:
                 break
             step = min(self._next_step(len(records), self.read_bytes - before), limit - len(records))
@@ -144,10 +144,7 @@ class StoreReader:
 
         The keys must have existed at `rev`, which must not be compacted.
         """
-        found = self.revisions_at(keys, rev)
-        return self._within_a_page(
-            len(found), lambda first, last: self._records_at(keys[first:last], found[first:last], rev)
-        )
+        return self._within_a_page(len(keys), lambda first, last: self._records_at(keys[first:last], rev))
 
     def some_records(self, keys: list[bytes], keep: bool = False) -> list[bytes]:
         """Return the current records for a prefix of `keys`, which must exist, up to about `page_bytes`."""
@@ -187,10 +184,9 @@ class StoreReader:
         if not present:
             if count_only:
                 return RangeResult([], index.count_at(key, end, rev), now)
-            keys: list[bytes] = []
-            found = index.page_at(key, end, rev, limit, keys)
-            records = self._records_at(keys, found, rev)
-            count = index.count_at(key, end, rev) if 0 < limit <= len(found) else len(found)
+            page = PastPage(self.cache)
+            records = self._completed(page, index.page_at(key, end, rev, limit, page))
+            count = index.count_at(key, end, rev) if 0 < limit <= len(records) else len(records)
             return RangeResult(records, count, now)
         if count_only:
             return RangeResult([], index.live.count(key, end), now)
@@ -245,22 +241,25 @@ class StoreReader:
                     cache.add(keys[place], stored)
         return records
 
-    def _records_at(self, keys: list[bytes], revisions: list[bytes], rev: int) -> list[bytes]:
-        """Return the records that keys have at `rev`, given their bucket keys. The cache serves the unchanged ones."""
-        cache, index = self.cache, self.index
-        records = [b""] * len(keys)
-        size = 0
-        for place, key in enumerate(keys):
-            record = cache.get(key)
-            if record is not None and index.head(key)[1] <= rev:
-                records[place] = record
-                size += len(record)
-        if size == 0:
-            return self._records(revisions)
-        self.read_bytes += size
-        missing = [place for place, each in enumerate(records) if not each]
-        for place, stored in zip(missing, self._records([revisions[each] for each in missing]), strict=True):
-            records[place] = stored
+    def _records_at(self, keys: list[bytes], rev: int) -> list[bytes]:
+        """Return the records that keys have at `rev`."""
+        page = PastPage(self.cache)
+        found: list[bytes] = []
+        for key in keys:
+            self.index.add_at(key, rev, found, page)
+        return self._completed(page, found)
+
+    def _completed(self, page: PastPage, revisions: list[bytes]) -> list[bytes]:
+        """Return the records of a page, given the bucket keys of those that the cache lacks."""
+        stored = self._records(revisions) if revisions else []
+        if page.cached_bytes == 0:
+            return stored
+        self.read_bytes += page.cached_bytes
+        records, number = page.records, 0
+        for place in range(len(records) if stored else 0):
+            if not records[place]:
+                records[place] = stored[number]
+                number += 1
         return records
 
     def _records(self, revisions: list[bytes]) -> list[bytes]:

@@ -173,6 +173,13 @@ def key_of(data: bytes) -> bytes:
     return record_fields(data)[0]
 
 
+def plain_mod_revision(data: bytes) -> int:
+    """Return the mod_revision of an encoded KeyValue, or 0 unless it has the layout that etcd writes."""
+    stop = len(data)
+    key_length, at = _field(data, 0, stop, 0x0A)
+    return _field(data, _field(data, at + key_length, stop, 0x10)[1], stop, 0x18)[0]
+
+
 def without_value(data: bytes) -> bytes:
     """Return the encoded KeyValue without its value, for keys_only; key, revisions, version and lease stay.
 
