@@ -16,6 +16,7 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.journal import (
     disagreement_name,
@@ -25,6 +26,7 @@ from quorate.ops.backup.journal import (
     read_heads,
     read_horizon,
     read_refusals,
+    read_splits,
     write_acknowledgement,
 )
 from quorate.ops.backup.lineage import Lineage, find_mixture, read_lineages
@@ -43,6 +45,7 @@ from quorate.ops.backup.objects import (
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, RefusedCluster
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
+from quorate.ops.backup.split import sides_of
 from quorate.ops.backup.store import DirectoryStore, Store
 
 HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
@@ -116,13 +119,25 @@ class ArchiveHistory:
     part_of: ArchiveHistory | None = None  # set in a result of `since`
     lineages: list[Lineage] = field(default_factory=list)
     mixture: str = ""  # what shows that the history has the objects of several clusters; see `separated`
+    is_split: bool = False  # the lineages are the sides of a `split`
+    is_decided: bool = False  # the operator has chosen one of them
+    trusted: Collection[str] = ()  # the writers that a user has declared to have one cluster
     warnings: list[str] = field(default_factory=list)  # for every result that is read from this history
 
     @property
     def label(self) -> str:
         """The value of --history that selects this history, or this lineage of a mixed one."""
-        is_lineage = self.mixture and len(self.lineages) == 1
-        return f"{self.name}/{self.lineages[0].heads[0].writer}" if is_lineage else self.name
+        return f"{self.name}/{self.lineages[0].heads[0].writer}" if self.is_lineage else self.name
+
+    @property
+    def is_lineage(self) -> bool:
+        """Whether this is one lineage of a mixed history."""
+        return bool(self.mixture) and len(self.lineages) == 1
+
+    @property
+    def finding(self) -> str:
+        """The mixture, unless it is a split that the operator has decided."""
+        return "" if self.is_decided else self.mixture
 
     @cached_property
     def head(self) -> Head:
@@ -208,37 +223,45 @@ class ArchiveHistory:
             runs = list(runs_of(each for each in self.segments() if each.name not in names))
         return replace(self, snapshots=[each for each in self.snapshots if each.name not in names], listed=runs)
 
-    def without_writers(self, writers: Collection[str]) -> ArchiveHistory:
-        """Return the history as it would be without the snapshots, segments and heads of some writers."""
-        if not writers:
-            return self
-        return replace(
-            self,
-            snapshots=[each for each in self.snapshots if each.writer not in writers],
-            listed=list(runs_of(each for each in self.segments() if each.writer not in writers)),
-            heads=[each for each in self.heads if each.writer not in writers],
-        )
-
     def by_lineage(self) -> list[ArchiveHistory]:
         """Return the history as each lineage has written it. If there are several, this calls `load_segments`."""
         if len(self.lineages) < 2:
             return [self]
-        writers = {writer for each in self.lineages for writer in each.writers}
-        return [
-            replace(self.without_writers(writers - each.writers), heads=each.heads, lineages=[each], part_of=None)
-            for each in self.lineages
-        ]
+        return list(map(self._only, self.lineages))
+
+    def _only(self, lineage: Lineage) -> ArchiveHistory:
+        others = {w for each in self.lineages for w in each.writers} | {each.writer for each in self.heads}
+        others -= lineage.writers
+        snapshots = [each for each in self.snapshots if each.writer not in others or lineage.inherits(each)]
+        runs = list(runs_of(each for each in self.segments() if each.writer not in others or lineage.inherits(each)))
+        return replace(self, snapshots=snapshots, listed=runs, heads=lineage.heads, lineages=[lineage], part_of=None)
+
+    def written_by(self, writer: str) -> ArchiveHistory:
+        """Return the lineage of a writer if the history is mixed, and otherwise all of it."""
+        return next((self._only(each) for each in self.lineages if self.mixture and writer in each.writers), self)
+
+    def chosen(self) -> ArchiveHistory:
+        """Return the side of a split that the operator has chosen, and otherwise all of the history."""
+        return next((self._only(each) for each in self.lineages if each.is_chosen), self)
 
     def merged(self) -> ArchiveHistory:
-        """Return the history with all writers in one lineage, for a user who knows that one cluster wrote it."""
+        """Return the history with all writers trusted, for a user who knows that one cluster wrote it."""
         writers = {each.writer for each in self.snapshots} | {each.writer for each in self.segments()}
         warning = "if several clusters wrote this history, their keys are mixed"
-        return replace(self, lineages=[Lineage(self.heads, writers, self.head)], mixture="", warnings=[warning])
+        return replace(self, lineages=[], mixture="", trusted=writers, warnings=[warning])
 
     @property
     def merge_advice(self) -> str:
         """How to ask for `merged`."""
         return f"if you are certain that only one cluster wrote this history, use --history={self.name}/{ALL_WRITERS}"
+
+    @property
+    def choice_advice(self) -> str:
+        """How to end a split."""
+        return (
+            "stop the copy or give it its own URL, and name the cluster to keep with "
+            f"`quorate backup acknowledge {shell_word(self.store.url)} --history={self.name}/WRITER`"
+        )
 
     def bases(self, revision: int) -> list[Snapshot]:
         """Return the snapshots from which segments lead to a revision."""
@@ -322,7 +345,7 @@ class ArchiveHistory:
         """Describe a mixture, and the objects that the listing shows to be missing or corrupt, except for gaps."""
         found = [*self.damaged, *[MissingError(each.name) for each in self.lost_snapshots()]]
         found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt if name not in self.acknowledged]
-        return [str(each) for each in (self.mixture, *found, "" if found else self._unnamed_loss()) if each] + [
+        return [str(each) for each in (self.finding, *found, "" if found else self._unnamed_loss()) if each] + [
             f"the segment with revision {after.first} is missing"
             for before, after in pairwise(self.windows())
             if after.first == before.last + 1 and self._why_apart(before, after) == MISSING
@@ -366,9 +389,21 @@ def load_history(store: Store, name: str, progress: Progress = no_progress) -> A
     if history is None or head.snapshot not in [each.name for each in history.snapshots]:  # it may be new
         history = _read_snapshots(store, name)
     history.lineages = read_lineages(store, name, heads)
-    if sign := find_mixture(store, name, history.lineages, history.snapshots):
+    if splits := read_splits(store, name):
+        _split(history, heads, splits)
+    elif sign := find_mixture(store, name, history.lineages, history.snapshots):
         history.mixture = f"the history {name} mixes the backups of different clusters ({sign})"
     return replace(history, heads=heads, refusals=refusals, damaged=damaged + history.damaged, progress=progress)
+
+
+def _split(history: ArchiveHistory, heads: list[Head], splits: list[tuple[str, str]]) -> None:
+    """Replace the lineages that have split with their sides."""
+    writers, sides = {writer for pair in splits for writer in pair}, sides_of(heads, splits)
+    for side in sides:
+        side.is_chosen = any(f"{history.name}/{each}" in history.acknowledged for each in side.writers)
+    history.lineages = [*[each for each in history.lineages if writers.isdisjoint(each.writers)], *sides]
+    history.mixture = f"the history {history.name} is split: two clusters have written different data to it"
+    history.is_split, history.is_decided = True, any(each.is_chosen for each in sides)
 
 
 def separated(histories: Iterable[ArchiveHistory]) -> list[ArchiveHistory]:
@@ -379,7 +414,8 @@ def separated(histories: Iterable[ArchiveHistory]) -> list[ArchiveHistory]:
 def safe_points(lineages: Iterable[ArchiveHistory]) -> str:
     """Describe the newest window of each lineage of a mixed history."""
     choices = [
-        f"--history={each.label} for {show_revisions(window.first, window.last)} (until {show_time(window.end_us)})"
+        f"`quorate restore {shell_word(each.store.url)} --history={each.label}` for "
+        f"{show_revisions(window.first, window.last)} (until {show_time(window.end_us)}, by {each.head.agent})"
         for each in lineages
         for window in each.windows()[-1:]
     ]
@@ -403,9 +439,14 @@ def with_records(history: ArchiveHistory, damaged: list[DamagedError]) -> Archiv
 
 
 def acknowledge(history: ArchiveHistory, dry_run: bool = False) -> list[str]:
-    """End the findings that only a person can end, and describe them. This deletes nothing."""
+    """End the findings that only a person can end, and describe them. This deletes nothing.
+
+    For one side of a split, this chooses that side.
+    """
     found = {name: str(each) for name, each in history.disagreements.items()}
     found |= {each.name: str(MissingError(each.name)) for each in history.lost_snapshots()}
+    if history.is_split and history.is_lineage and not history.is_decided:
+        found[history.label] = f"the side {history.label} is the cluster to keep"
     if found and not dry_run:
         write_acknowledgement(history.store, history.name, list(found))
     return list(found.values())

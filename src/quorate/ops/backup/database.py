@@ -89,8 +89,16 @@ class Database:
     @property
     def revision(self) -> int:
         """The revision that a member would have after starting on this file."""
-        last = self._buckets[schema.KEY].last() if schema.KEY in self._buckets else None
-        return max(main_of(last[0]) if last else 0, self.compact_revision, 1)
+        return max(main_of(self._last[0]), self.compact_revision, 1)
+
+    @property
+    def last_record(self) -> bytes:
+        """The last record of that revision, or b"" if it has none."""
+        return self._last[1] if main_of(self._last[0]) == self.revision else b""
+
+    @property
+    def _last(self) -> tuple[bytes, bytes]:
+        return (self._buckets[schema.KEY].last() if schema.KEY in self._buckets else None) or (b"", b"")
 
 
 class Spool:

@@ -7,6 +7,7 @@
     HISTORY/retention/NUMBER-RANDOM.json        the later ones
     HISTORY/refusals/STEADY-CLUSTER.json        a `RefusedCluster`; STEADY is `seen_us` of the head at that time
     HISTORY/disagreements/STEADY-WRITER.json    a `Disagreement`; the name is that of its snapshot
+    HISTORY/splits/WRITER-WRITER.json           a `Split`
     HISTORY/acknowledgements/NUMBER-RANDOM.json an `Acknowledgement`
 
 Superseded records are deleted, but a locked bucket can keep millions. So `heads` is listed from the last checkpoint.
@@ -34,6 +35,7 @@ from quorate.ops.backup.records import (
     Horizon,
     Record,
     RefusedCluster,
+    Split,
     decode_record,
     encode_record,
     horizon_name,
@@ -45,12 +47,14 @@ CHECKPOINTS: Final = "checkpoints"
 RETENTION: Final = "retention"
 REFUSALS: Final = "refusals"
 DISAGREEMENTS: Final = "disagreements"
+SPLITS: Final = "splits"
 ACKNOWLEDGEMENTS: Final = "acknowledgements"
 READERS: Final = 32
 ATTEMPTS: Final = 3  # how many records of a series are tried, from the newest
 OVERLAP_US: Final = 60 * SECOND_US  # how far the steady times of concurrent writers can be apart
 REFUSAL_AGE_US: Final = 900 * SECOND_US
 _FIRST_HEAD: Final = re.compile(rf".*/{WRITER}\.json")
+_SPLIT: Final = re.compile(rf".*/({WRITER})-({WRITER})\.json")
 _NUMBERED: Final = re.compile(rf".*/(\d{{19}})-({WRITER})\.json", re.ASCII)
 
 
@@ -169,6 +173,18 @@ def read_disagreements(store: Store, history: str, acknowledged: Collection[str]
     return {name: next(iter(_read_newest(store, Disagreement, [[name]], [])), Disagreement()) for name in names}
 
 
+def read_splits(store: Store, history: str) -> list[tuple[str, str]]:
+    """Return the pairs of writers that have had different data. The names suffice, so a corrupt record counts."""
+    matches = [_SPLIT.fullmatch(each.name) for each in store.entries(f"{history}/{SPLITS}")]
+    return [(each[1], each[2]) for each in matches if each]
+
+
+def write_split(store: Store, history: str, writers: Iterable[str], split: Split) -> None:
+    """Record that two writers have different data, unless that is recorded."""
+    if not store.exists(name := f"{history}/{SPLITS}/{'-'.join(sorted(writers))}.json"):
+        write_record(store, name, split)
+
+
 def read_acknowledged(store: Store, history: str) -> set[str]:
     """Return the names in all acknowledgements. If one is corrupt, its findings are reported again."""
     series = [[each.name] for each in list_records(store, history, ACKNOWLEDGEMENTS)]
@@ -176,7 +192,7 @@ def read_acknowledged(store: Store, history: str) -> set[str]:
 
 
 def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:
-    """Record that a person has dealt with some disagreements and lost snapshots."""
+    """Record that a person has dealt with some findings."""
     write_record(store, _next_name(store, history, ACKNOWLEDGEMENTS), Acknowledgement(names, now_us()))
 
 

@@ -4,8 +4,8 @@ A cluster that is created again with the same flags has the same ID. If its agen
 the stores were then swapped or copied together, one folder has the objects of both clusters.
 
 A writer follows one cluster, and continues another writer only after checking that its cluster has the same data. A
-lineage is a set of writers that have continued each other. The rule is: changes are applied to a snapshot only if their
-writer is of the snapshot's lineage, or of one that the heads show to have the same cluster (see `Kinship`).
+lineage is a set of writers that have continued each other. Lineages let a listing, which reads no segment, report a
+mixture and keep its clusters apart. Which changes a restore applies to a snapshot is decided by `descent`.
 
 Several lineages are no fault: an archive may have been emptied, and its old objects copied back. A history is mixed
 only if two lineages contradict each other (see `find_mixture`).
@@ -13,7 +13,7 @@ only if two lineages contradict each other (see `find_mixture`).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice, permutations
@@ -22,7 +22,7 @@ from typing import Final
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.journal import HEADS, list_records, newest_head, read_record
-from quorate.ops.backup.objects import Segment, Snapshot, parse_name
+from quorate.ops.backup.objects import Segment, Snapshot, objects_named, parse_name
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.runs import NEAR_REVISIONS, entries_between, start_for
 from quorate.ops.backup.store import Store
@@ -38,6 +38,12 @@ class Lineage:
     heads: list[Head] = field(default_factory=list)
     writers: set[str] = field(default_factory=set)
     tip: Head = field(default_factory=Head)  # the head that has got furthest
+    inherited: list[Snapshot | Segment] = field(default_factory=list)  # in a `split`: where its writers began
+    is_chosen: bool = False  # in a `split`: the operator has decided for this side
+
+    def inherits(self, item: Snapshot | Segment) -> bool:
+        """Return whether another writer's object is from before the split."""
+        return any(type(each) is type(item) and _end_of(item) <= _end_of(each) for each in self.inherited)
 
     @property
     def begun_us(self) -> int:
@@ -63,23 +69,8 @@ class Lineage:
         )
 
 
-class Kinship:
-    """Decides which segments may be applied to a snapshot."""
-
-    def __init__(self, lineages: Sequence[Lineage], is_mixed: bool, snapshot: Snapshot) -> None:
-        own = next((each for each in lineages if snapshot.writer in each.writers), None)
-        self._writers = {snapshot.writer}
-        self.foreign: set[str] = set()  # the writers that may have another cluster
-        if own is not None:
-            for each in lineages:
-                is_related = each is own or (not is_mixed and each.has_cluster_of(own))
-                (self._writers if is_related else self.foreign).update(each.writers)
-
-    def admits(self, segment: Segment, named: Iterable[str]) -> bool:
-        """Call for each segment in order. If heads are lost, the names in its header show which writer it continues."""
-        if segment.writer not in self._writers:
-            (self._writers if self._writers & _writers_of(named) else self.foreign).add(segment.writer)
-        return segment.writer in self._writers
+def _end_of(item: Snapshot | Segment) -> tuple[int, int]:
+    return item.revision, item.steady_us if isinstance(item, Snapshot) else item.end_us
 
 
 def read_lineages(store: Store, history: str, heads: list[Head]) -> list[Lineage]:
@@ -102,7 +93,7 @@ def _group(heads: list[Head]) -> list[Lineage]:
         by_writer.setdefault(head.writer, []).append(head)
     lineages: list[Lineage] = []
     for writer, own in by_writer.items():
-        named = _writers_of(name for head in own for name in (head.segment, head.snapshot))
+        named = {item.writer for head in own for item in objects_named([head.segment, head.snapshot])}
         possible = [each for each in lineages if not any(_contradiction(each.tip, head) for head in own)]
         continued = [each for each in reversed(possible) if named & each.writers]
         continued += [each for each in possible if each.began_with(own[0])]
@@ -113,10 +104,6 @@ def _group(heads: list[Head]) -> list[Lineage]:
         lineage.writers |= {writer, *named.difference(by_writer)}
         lineage.tip = newest_head([lineage.tip, *own])
     return lineages
-
-
-def _writers_of(names: Iterable[str]) -> set[str]:
-    return {item.writer for item in map(parse_name, names) if item}
 
 
 def _contradiction(earlier: Head, later: Head) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -64,6 +65,11 @@ class Segment:
     writer: str
     size: int
 
+    @property
+    def revision(self) -> int:
+        """The revision at which it ends."""
+        return self.last
+
     def follows(self, snapshot: Snapshot) -> bool:
         """Return whether the segment may hold something that the snapshot lacks."""
         return (self.last, self.end_us) >= (snapshot.revision, snapshot.time_us)
@@ -82,6 +88,11 @@ def parse_name(name: str, size: int = 0) -> Snapshot | Segment | None:
     except ValueError:
         pass
     return None
+
+
+def objects_named(names: Iterable[str]) -> list[Snapshot | Segment]:
+    """Like `parse_name`, for several fields, some of which may be empty."""
+    return [item for item in map(parse_name, names) if item]
 
 
 def snapshot_named(name: str) -> Snapshot | None:

@@ -1,6 +1,6 @@
 """Compares the revisions that the segments of several writers have in common.
 
-Two copies of one cluster can continue the same writer, so that `lineage` takes them for one. Their changes differ.
+Two copies of one cluster can continue the same writer, so that both descend from its snapshot. Their changes differ.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ class Overlaps:
         self._revisions = range(first, last + 1)
         self._furthest: Segment | None = None
         self._events = b""  # of that segment
+        self.equal = ""  # the writer whose changes the last segment has repeated, if any
 
     def compare(self, segment: Segment, frames: list[Frame]) -> Conflict | None:
         """Call for each segment in order. Return its first difference from the earlier ones."""
@@ -42,14 +43,15 @@ class Overlaps:
         events = b"".join([each.payload for each in frames if each.kind == EVENTS])
         if earlier is None or segment.last > earlier.last:
             self._furthest, self._events = segment, events
-        if earlier is None or segment.first > earlier.last:
+        self.equal = ""
+        if earlier is None or segment.first > min(earlier.last, segment.last):
             return None
         with suppress(ValueError):  # a restore reports a malformed event if it needs that event
-            if not _repeats(known, events):
-                expected = _hashes(known)
-                for revision, found in _hashes(events).items():
-                    if revision in self._revisions and expected.get(revision, found) != found:
-                        return Conflict(revision, earlier.writer, segment.writer)
+            expected = {} if _repeats(known, events) else _hashes(known)
+            found = _hashes(events) if expected else {}
+            different = [revision for revision, each in found.items() if expected.get(revision, each) != each]
+            self.equal = "" if different else earlier.writer
+            return next((Conflict(r, earlier.writer, segment.writer) for r in different if r in self._revisions), None)
         return None
 
 

@@ -176,14 +176,23 @@ class Disagreement:
 
 
 @dataclass(frozen=True)
+class Split:
+    """Two writers of one history, which the record's name has, follow clusters with different data."""
+
+    revision: int = 0  # of the cluster whose agent has noticed it
+    time_us: int = 0
+    agent: str = ""
+
+
+@dataclass(frozen=True)
 class Acknowledgement:
     """A person has dealt with some findings."""
 
-    names: list[str] = field(default_factory=list)  # of records of disagreements, and of lost snapshots
+    names: list[str] = field(default_factory=list)  # of disagreements, of lost snapshots, and of a split's chosen side
     time_us: int = 0
 
 
-Record = TypeVar("Record", Head, Horizon, RefusedCluster, Disagreement, Acknowledgement)
+Record = TypeVar("Record", Head, Horizon, RefusedCluster, Disagreement, Split, Acknowledgement)
 
 
 def address_of(peer_urls: Iterable[str], client_urls: Iterable[str]) -> str:

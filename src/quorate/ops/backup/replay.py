@@ -1,7 +1,7 @@
 """Reads what a point depends on: a snapshot, and the segments from there to the point.
 
 Segments of several writers may overlap. Each revision is taken from the first segment that has it, so a damaged object
-matters only if no other has its content. `lineage` decides which writers' segments belong to the snapshot.
+matters only if no other has its content. `descent` decides which writers' segments belong to the snapshot.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.ops.backup import frames
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
+from quorate.ops.backup.descent import Descent
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
-from quorate.ops.backup.lineage import Kinship
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, parse_name, show_time
 from quorate.ops.backup.overlap import Overlaps
+from quorate.ops.backup.records import Head
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
@@ -32,13 +33,20 @@ BATCH_RECORDS: Final = 4096
 LATE_AUTH_SEGMENTS: Final = 8  # how many segments to search, after the point and before a snapshot for such a change
 
 
+class _UnrelatedError(ArchiveError):
+    """The changes that lead to the point do not descend from the snapshot. They name the snapshots `named`."""
+
+    def __init__(self, text: str, named: set[str]) -> None:
+        super().__init__(text)
+        self.named = named
+
+
 class State:
     """The cluster's state at a point: the snapshot `base`, and the changes after it in a temporary file."""
 
     def __init__(self, archive: Archive, point: Point, base: Snapshot, database: Database, spool: Spool) -> None:
         self.archive = archive
-        self._kinship = Kinship(point.history.lineages, bool(point.history.mixture), base)
-        self.point = replace(point, history=point.history.without_writers(self._kinship.foreign))
+        self.point = point
         self.base = base
         self.database = database
         self.revision = base.revision
@@ -92,32 +100,40 @@ class State:
         segments = [each for each in history.segments(self.base.revision, wanted + 1) if each.follows(self.base)]
         total, done = sum(each.size for each in segments), 0
         overlaps = Overlaps(self.base.revision + 1, wanted)
+        descent = Descent(self.base, self.database.last_record, history.heads, history.trusted)
         for segment, content in self.archive.segments(segments):
             if segment.first > self.revision + 1:
                 break
             if isinstance(content, DamagedError):
                 if self._precedes(segment):
                     self.damaged[segment.name] = content
-            elif self._kinship.admits(segment, (content.previous, content.snapshot)):
-                if conflict := overlaps.compare(segment, content.frames):
-                    raise ArchiveError(self._safe_until(conflict.revision - 1, conflict))
-                self._apply(segment, content)
+            elif conflict := overlaps.compare(segment, content.frames):
+                raise ArchiveError(self._safe_until(conflict.revision - 1, conflict))
+            else:
+                for admitted in descent.admit(segment, content, overlaps.equal):
+                    self._apply(*admitted)
             done += segment.size
             self.archive.progress("Replaying changes", done, total)
         self._flush()
-        self._note_missing(segments)
-        if self.revision < wanted and self._kinship.foreign and not self.damaged:
+        self._note_missing(segments, [each for each in history.heads if each.writer in descent.writers])
+        if self.revision < wanted:
+            raise self._shortfall({c.snapshot for s, c in descent.waiting.values() if s.last > self.revision})
+        self._observed += self._late_auth_changes()
+        for frame in sorted(self._observed, key=lambda each: each.time_us):
+            self._observe(frame)
+
+    def _shortfall(self, named: set[str]) -> ArchiveError:
+        """Explain why the point was not reached. `named` are the snapshots that the unrelated changes name."""
+        history = self.point.history
+        if named and not self.damaged:
             cause = (
                 f"nothing shows that the changes after revision {self.revision} come from the same cluster as the "
                 f"snapshot of revision {self.base.revision}"
             )
-            raise ArchiveError(f"{self._safe_until(self.revision, cause)}; {history.merge_advice}")
-        if self.revision < wanted:
-            cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
-            raise unrestorable(history.without(self.damaged), wanted, cause)
-        self._observed += self._late_auth_changes()
-        for frame in sorted(self._observed, key=lambda each: each.time_us):
-            self._observe(frame)
+            return _UnrelatedError(f"{self._safe_until(self.revision, cause)}; {history.merge_advice}", named)
+        cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
+        error = unrestorable(history.without(self.damaged), self.point.revision, cause)
+        return _UnrelatedError(str(error), named) if named else error
 
     def _safe_until(self, revision: int, cause: object) -> str:
         return (
@@ -189,10 +205,10 @@ class State:
             self._places.append(self._spool.add(self._batch))
             self._batch, self._batch_bytes = ([], []), 0
 
-    def _note_missing(self, listed: list[Segment]) -> None:
+    def _note_missing(self, listed: list[Segment], heads: list[Head]) -> None:
         """Record the objects that a segment or a head names, that the point depends on, and that do not exist."""
         point, history = self.point, self.point.history
-        named = self._named | {name for head in history.heads for name in (head.segment, head.snapshot)}
+        named = self._named | {name for head in heads for name in (head.segment, head.snapshot)}
         items = list(map(parse_name, named - {each.name for each in listed}))
         needed = [s.name for s in items if isinstance(s, Snapshot) and s > self.base and point.includes(s)]
         needed += [s.name for s in items if isinstance(s, Segment) and s.follows(self.base) and self._precedes(s)]
@@ -238,37 +254,42 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
     """Read the objects of a point. Raises ArchiveError, or OSError for temporary files."""
     history = point.history
     damaged: dict[str, DamagedError] = {}
-    with ExitStack() as files, naming_readable_points(archive, point):
+    unrelated: dict[str, _UnrelatedError] = {}  # by snapshot
+    with naming_readable_points(archive, point):
         while True:
             intact = history.without(damaged)
-            # Prefer a snapshot whose own lineage reaches the point, even if it is older.
-            usable = sorted(each for lineage in intact.by_lineage() for each in lineage.bases(point.revision))
+            usable = [each for each in intact.bases(point.revision) if each.name not in unrelated]
             if not usable and history.part_of:
                 history = history.part_of
                 continue
-            if not (usable := usable or intact.bases(point.revision)):
+            if not usable:
                 cause = "; ".join(map(str, damaged.values())) or "the snapshot or a segment before it is missing"
-                raise unrestorable(intact, point.revision, cause)
+                raise next(iter(unrelated.values()), None) or unrestorable(intact, point.revision, cause)
             # Up to a disagreement, restore the archive's version. The cluster's version is in the later revisions.
             disputed = [s for s, last in intact.disputed().items() if s in usable and point.revision <= last]
             base = next(filter(point.includes, disputed), None) or max(
                 filter(point.includes, usable), default=usable[0]
             )
-            try:
-                file = files.enter_context(archive.snapshot(base))
-                database = files.enter_context(closing(open_snapshot(file, base)))
-                break
-            except DamagedError as error:
-                damaged[base.name] = error
-                history = history.part_of or history
-        point = replace(point, history=history)
-        state = State(archive, point, base, database, files.enter_context(closing(Spool(archive.scratch))))
-        state.damaged.update(damaged)
-        state.replay()
-        try:
-            yield state
-        except CorruptError as error:
-            raise unrestorable(history.without([base.name]), point.revision, error) from None
+            with ExitStack() as files:
+                try:
+                    file = files.enter_context(archive.snapshot(base))
+                    database = files.enter_context(closing(open_snapshot(file, base)))
+                    spool = files.enter_context(closing(Spool(archive.scratch)))
+                    state = State(archive, replace(point, history=history), base, database, spool)
+                    state.damaged.update(damaged)
+                    state.replay()
+                except DamagedError as error:
+                    damaged[base.name] = error
+                except _UnrelatedError as error:  # go back to the snapshot that those changes name, or to the next one
+                    named = max([each for each in usable if each.name in error.named and each < base], default=None)
+                    unrelated |= {s.name: error for s in usable if s == base or (named and named < s < base)}
+                else:
+                    try:
+                        yield state
+                    except CorruptError as error:
+                        raise unrestorable(history.without([base.name]), point.revision, error) from None
+                    return
+            history = history.part_of or history
 
 
 def open_snapshot(file: IO[bytes], snapshot: Snapshot) -> Database:

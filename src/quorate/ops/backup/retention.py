@@ -84,10 +84,9 @@ def prune(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instan
 def refuse_mixed(history: ArchiveHistory) -> None:
     """Raise ArchiveError for a mixed history, in which one cluster's snapshot would expire the other's only backup."""
     if history.mixture:
-        raise ArchiveError(
-            f"{history.mixture}, so nothing is deleted from it; back up to a new URL, and delete this history's "
-            "folder when you no longer need it"
-        )
+        advice = "back up to a new URL, and delete this history's folder when you no longer need it"
+        advice = history.choice_advice if history.is_split else advice
+        raise ArchiveError(f"{history.mixture}, so nothing is deleted from it; {advice}")
 
 
 def _with_evidence(history: ArchiveHistory, horizon: Horizon) -> Horizon:

@@ -18,6 +18,7 @@ from quorate.ops.backup.frames import EVENTS, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, history_number, show_revisions, show_time
 
 NAMING_SEGMENTS: Final = 8  # how many segments to read for the name of a missing object
+SIDE_HINT: Final = "the log of each backup agent names the side of its own cluster"
 
 
 @dataclass(frozen=True)
@@ -67,7 +68,7 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
-    if history.mixture:
+    if history.finding:
         point = replace(point, warnings=[*point.warnings, f"{history.mixture}; using only {history.label}"])
     return replace(point, warnings=[*point.warnings, *history.warnings, *_disagreements(histories, history)])
 
@@ -115,7 +116,7 @@ def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> Archi
     history = _choose_folder(histories, replace(target, history=name))
     if writer == ALL_WRITERS:
         return history.merged()
-    found = lineages = separated([history])
+    found = lineages = separated([history if writer else history.chosen()])
     if writer:
         found = [each for each in lineages if any(writer in lineage.writers for lineage in each.lineages)]
         if not found:
@@ -125,7 +126,8 @@ def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> Archi
     elif len(lineages) > 1 and target.time_us is not None:
         found = timeline.histories_at([each for each in lineages if each.snapshots], target.time_us)
     if len(found) != 1 or not found[0].snapshots:
-        raise ArchiveError(f"{history.mixture}; {safe_points(lineages)}; {history.merge_advice}")
+        advice = SIDE_HINT if history.is_split else history.merge_advice
+        raise ArchiveError(f"{history.mixture}; {safe_points(lineages)}; {advice}")
     return found[0]
 
 

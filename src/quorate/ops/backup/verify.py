@@ -54,7 +54,7 @@ def _verify_history(archive: Archive, history: ArchiveHistory) -> Verdict:
     size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.load_segments())
     damaged, conflict = _read_all(archive, history, size)
     verdict = Verdict(history.without({each.name for each in damaged}), count, size)
-    verdict.problems += [str(each) for each in (history.mixture, conflict, *damaged) if each]
+    verdict.problems += [str(each) for each in (history.finding, conflict, *damaged) if each]
     verdict.problems += map(str, history.disagreements.values())
     if history.snapshots:
         try:

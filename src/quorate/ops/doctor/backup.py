@@ -32,6 +32,10 @@ READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the le
 CHECK_CLOCKS = "Check the clocks of the machines that run a backup agent."
 VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
 LOST = f"{VERIFY} If a snapshot is lost for good, run `quorate backup acknowledge URL`."
+SPLIT = (
+    "Stop the copy, or give it its own --backup-url. Then name the cluster to keep, whose side is in its agent's log: "
+    "`quorate backup acknowledge URL --history=HISTORY/WRITER`. Until then, retention and automatic restores wait."
+)
 DISAGREEMENT = (
     "Find out which side is damaged, as `quorate doctor --explain continuous-backup` describes. Then run "
     "`quorate backup acknowledge URL`."
@@ -206,7 +210,7 @@ def _content(history: dict[str, Any]) -> Found:
             "Back up to a new URL, because this history is neither pruned nor restored automatically. "
             "`quorate backup list URL` shows what can be restored of each cluster."
         )
-        yield WARNING, f"in the backup archive, {history['mixture']}", advice
+        yield WARNING, f"in the backup archive, {history['mixture']}", SPLIT if history["split"] else advice
     elif problems := history["problems"]:
         more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
         yield WARNING, f"in the backup archive, {problems[0]}{more}", LOST

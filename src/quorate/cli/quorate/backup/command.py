@@ -24,6 +24,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.policy import is_shorter, parse_policy
 from quorate.ops.backup.succession import latest
 from quorate.ops.backup.summary import summarize
+from quorate.ops.backup.target import Target, choose_history
 from quorate.ops.backup.verify import verify
 
 
@@ -84,21 +85,29 @@ def run_prune(context: Context) -> None:
         context.print(f"Retention policy: {clean(keep)}\n" + "".join(pruned_text(each, dry_run) for each in results))
     with explained():
         for history in histories:
-            retention.refuse_mixed(history)
+            if history.finding:
+                retention.refuse_mixed(history)
 
 
 def run_acknowledge(context: Context) -> None:
     """End the findings that last until a person has dealt with them."""
     url, wants_json, dry_run = url_of(context), simple_or_json(context), context.on("dry-run")
     with opened(context, url) as archive:
-        found = {each.name: acknowledge(each, dry_run) for each in load_histories(archive.store)}
+        histories = load_histories(archive.store)
+        if name := context.text("history"):
+            histories = [choose_history(histories, Target(history=name))]
+        found = {each.name: acknowledge(each, dry_run) for each in histories}
+    split = next((each for each in histories if each.is_split and each.finding and not each.is_lineage), None)
     if wants_json:
         listed = [{"name": name, "findings": texts} for name, texts in found.items()]
         context.print(json.dumps({"dry_run": dry_run, "histories": listed}) + "\n")
     else:
         verb = "would acknowledge" if dry_run else "acknowledged"
         lines = [f"History {name}: {verb} that {clean(text)}.\n" for name, texts in found.items() for text in texts]
-        context.print("".join(lines) or "Nothing to acknowledge.\n")
+        context.print("".join(lines) or ("" if split else "Nothing to acknowledge.\n"))
+    if split:
+        sides = ", ".join(each.label for each in split.by_lineage())
+        raise ExitError(ERROR, clean(f"{split.mixture}; {split.choice_advice}; its sides are {sides}"))
 
 
 def _can_ask(context: Context) -> bool:

@@ -71,12 +71,17 @@ _PRUNE = Command(
 )
 _ACKNOWLEDGE = Command(
     "acknowledge [options] <URL>",
-    "Stop reporting disagreements and lost snapshots",
+    "Stop reporting disagreements and lost snapshots, or end a split",
     "backup.command:run_acknowledge",
-    [switch("dry-run", "only show what would be acknowledged")],
+    [
+        switch("dry-run", "only show what would be acknowledged"),
+        text("history", "only this history; for a split one, HISTORY/WRITER names the cluster to keep"),
+    ],
     long="Record that you have dealt with the disagreements between the archive and the cluster, and with the "
     "snapshots that are missing. Later ones are reported again. The command deletes nothing, but the archive's version "
-    "of the disputed data is no longer protected: restore what you need from it first.",
+    "of the disputed data is no longer protected: restore what you need from it first.\n\n"
+    "If two clusters have written different data to one history, --history chooses one of them. A restore then uses "
+    "that side, and its agent begins a new history. The split history stays until you delete its folder.",
     example="quorate backup acknowledge /var/backups/etcd --dry-run",
 )
 _KEYGEN = Command(

@@ -56,6 +56,7 @@ class Job:
     work_dir: str
     keep: str
     history: str
+    writer: str = ""
     agent: str = ""
     snapshot: str
     previous: str = ""  # `Head.compared`
@@ -97,7 +98,7 @@ def run_job(job: Job) -> Outcome:
         archive = Archive(AnchoredStore(open_store(job.url), job.snapshot), job.identities, scratch)
         scratch.require(2 * job.size)
         wait_until_listed(archive.store, [job.snapshot, *job.recent])
-        history = load_history(archive.store, job.history)
+        history = load_history(archive.store, job.history).written_by(job.writer)
     except ArchiveError as error:
         return Outcome(str(error))
     outcome = Outcome()
