@@ -32,6 +32,7 @@ from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import standby
 from quorate.ops.backup.catalog import history_names, read_tip
+from quorate.ops.backup.host import Host
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
@@ -452,7 +453,7 @@ def test_when_two_backup_agents_both_upload_only_one_goes_to_standby(monkeypatch
     async def polls_until_relief(own: str, other: str) -> int:
         heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
         monkeypatch.setattr(standby, "read_heads_after", heads)
-        await standby.Standby(MagicMock(), Mock(), NullLog()).wait_for_relief(MagicMock(head=Head(own)))
+        await standby.Standby(MagicMock(), Mock(host=Host()), NullLog()).wait_for_relief(MagicMock(head=Head(own)))
         return heads.call_count
 
     monkeypatch.setattr(standby, "TICK_S", 0)

@@ -10,7 +10,7 @@ from functools import cache
 import pytest
 
 from quorate.interfaces import NullLog
-from quorate.ops.backup import database, objects, records, store
+from quorate.ops.backup import database, host, objects, records, store
 from quorate.ops.backup.agent import continuity, maintenance, snapshots, upkeep
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.feed import Revisions
@@ -149,9 +149,9 @@ def virtualized(world):
         id(sys.modules["time"]): world,
         id(sys.modules["secrets"]): world,
         id(ThreadPoolExecutor): _InlineExecutor,
-        id(upkeep.in_thread): _inline,
+        id(host.in_thread): _inline,
         id(store.open_store): lambda *args, **kwargs: world.mount,
-        id(upkeep._run_child): lambda job: _inline(maintenance.run_job, job),
+        id(upkeep._run_child): lambda _, job: _inline(maintenance.run_job, job),
         id(snapshots.take_snapshot): take_snapshot,
         id(continuity.position_of): Cluster.position_of,
         id(continuity.is_compacted): Cluster.is_compacted,

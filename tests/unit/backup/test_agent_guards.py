@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.interfaces import NullLog
-from quorate.ops.backup.agent import admission, anchor, listing_lag
+from quorate.ops.backup.agent import admission, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.continuity import Fit
 from quorate.ops.backup.agent.settings import AgentSettings
@@ -74,7 +74,7 @@ def test_bucket_that_serves_new_heads_late_keeps_its_uploads_and_is_still_checke
 @pytest.mark.parametrize(("read_s", "checks"), [(0.2, 20), (0.3, 2)])
 def test_slow_bucket_is_checked_less_often(bucket, monkeypatch, read_s, checks):
     reads = []
-    monkeypatch.setattr(anchor, "time", SimpleNamespace(monotonic=lambda: len(bucket.objects) + sum(reads)))
+    bucket.host = SimpleNamespace(monotonic=lambda: len(bucket.objects) + sum(reads))
     bucket.exists = lambda _: reads.append(read_s) or len(bucket.objects) <= 20
     store = AnchoredStore(bucket, "h/heads/first")
     for number in range(20):

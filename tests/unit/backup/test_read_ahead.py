@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.ops.backup import archive
+from quorate.ops.backup.host import Host
 from quorate.ops.backup.objects import Segment
 from quorate.ops.backup.store import open_store
 
@@ -26,5 +27,5 @@ def test_read_ahead_keeps_the_order_and_is_bounded_by_bytes(tmp_path: Path, size
 
 
 def test_two_segments_need_no_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(archive, "ThreadPoolExecutor")
+    monkeypatch.delattr(Host, "executor")
     assert len(list(archive.Archive(open_store(str(tmp_path))).segments(missing_segments(2, 1)))) == 2

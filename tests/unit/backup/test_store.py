@@ -170,9 +170,9 @@ def test_failed_write_keeps_the_old_object(tmp_path: Path, monkeypatch: pytest.M
 
 def test_only_old_temporary_files_are_abandoned(tmp_path: Path) -> None:
     now = tmp_path.stat().st_mtime
-    assert is_abandoned(Entry("a/.quorate-tmp-x", 1, now - 2 * ABANDONED_S))
-    assert not is_abandoned(Entry("a/.quorate-tmp-x", 1, now))
-    assert not is_abandoned(Entry("a/notes", 1, now - 2 * ABANDONED_S))
+    assert is_abandoned(Entry("a/.quorate-tmp-x", 1, now - 2 * ABANDONED_S), now)
+    assert not is_abandoned(Entry("a/.quorate-tmp-x", 1, now), now)
+    assert not is_abandoned(Entry("a/notes", 1, now - 2 * ABANDONED_S), now)
 
 
 MB = 1 << 20

@@ -3,8 +3,8 @@
 Reading order:
 - The format (docs/reference/backup-format.md): `errors`, `objects` (names), `clock`, `records` (the JSON objects),
   `frames` (the content of a segment), `codec` (compression and encryption).
-- Access: `bucket` (a bucket's URL, settings and errors), `store` (directories and buckets),
-  `scratch` (temporary files), `progress`, `archive` (reading objects).
+- Access: `host` (clocks and threads), `bucket` (a bucket's URL, settings and errors), `store` (directories and
+  buckets), `scratch` (temporary files), `progress`, `archive` (reading objects).
 - Listing: `journal` (the JSON objects), `runs` (segments), `lineage` (which writers had the same cluster),
   `catalog` (windows, gaps and findings), `summary`.
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),

@@ -6,7 +6,7 @@ import hashlib
 import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -130,7 +130,7 @@ class Archive:
         ahead: deque[tuple[Segment, Future[IO[bytes]]]] = deque()
         limit, size = AHEAD_MIN, 0
         # Large segments get few threads, because malloc keeps freed buffers for each thread.
-        few, many = ThreadPoolExecutor(READERS), ThreadPoolExecutor(SMALL_READERS)
+        few, many = self.store.host.executor(READERS), self.store.host.executor(SMALL_READERS)
         try:
             while True:
                 while len(ahead) < limit and size < AHEAD_BYTES and (following := next(segments, None)) is not None:

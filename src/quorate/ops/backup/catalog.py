@@ -8,9 +8,7 @@ snapshot and extends as far as segments follow without a gap.
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Collection, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
@@ -357,7 +355,7 @@ def load_histories(store: Store, progress: Progress = no_progress) -> list[Archi
 def load_history(store: Store, name: str, progress: Progress = no_progress) -> ArchiveHistory:
     """Read one history, except for its segments."""
     damaged: list[DamagedError] = []
-    with ThreadPoolExecutor(1) as pool:
+    with store.host.executor(1) as pool:
         early = pool.submit(_read_snapshots, store, name) if store.page_size else None  # a bucket is slow to answer
         heads = read_heads(store, name, damaged)
         head = newest_head(heads)
@@ -423,7 +421,7 @@ def later_tips(history: ArchiveHistory, trust_stop: bool = True) -> Iterator[Hea
     """
     tip, quiet_s = history.head, 0
     while quiet_s < (1 if tip.stopped and trust_stop else WATCH_S):
-        time.sleep(1)
+        history.store.host.sleep(1)
         quiet_s += 1
         if (later := read_tip(history.store, history.name)).seen_us > tip.seen_us:
             tip, quiet_s = later, 0

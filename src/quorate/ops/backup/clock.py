@@ -7,10 +7,10 @@ runs. It therefore orders all writers and histories, and never overstates an age
 
 from __future__ import annotations
 
-import time
 from typing import Final, NamedTuple
 
-from quorate.ops.backup.objects import SECOND_US, now_us, show_duration, show_time
+from quorate.ops.backup.host import Host
+from quorate.ops.backup.objects import SECOND_US, show_duration, show_time
 
 TOLERANCE_US: Final = 2 * SECOND_US  # times that differ by less count as the same
 DOWNTIME_US: Final = 60 * SECOND_US  # a shorter pause between two agents is not recorded
@@ -46,17 +46,13 @@ class Jump(NamedTuple):
         )
 
 
-def monotonic_us() -> int:
-    """Return the machine's monotonic clock."""
-    return time.monotonic_ns() // 1000
-
-
 class Clock:
     """One writer's clock, which records the jumps of the wall clock."""
 
-    def __init__(self, last: Instant, jumps: list[Jump], revision: int) -> None:
+    def __init__(self, host: Host, last: Instant, jumps: list[Jump], revision: int) -> None:
         """Continue after `last`, the previous writer's last reading. Its fields are 0 if they are unknown."""
-        self._offset_us = (last.steady_us or now_us()) + 1 - monotonic_us()
+        self._host = host
+        self._offset_us = (last.steady_us or self._host.now_us()) + 1 - self._monotonic_us()
         self._last = self._sample()
         self.jumps = [each._replace(revision=min(each.revision, revision)) for each in jumps]
         passed_us = self._last.wall_us - last.wall_us
@@ -85,10 +81,13 @@ class Clock:
         self._last = self._last._replace(steady_us=self._last.steady_us + ahead_us)
         return ahead_us
 
+    def _monotonic_us(self) -> int:
+        return self._host.monotonic_ns() // 1000
+
     def _sample(self) -> Instant:
         while True:  # a pause of the process between the two readings would look like a jump
-            before_us, wall_us = monotonic_us(), now_us()
-            if monotonic_us() - before_us < TOLERANCE_US // 4:
+            before_us, wall_us = self._monotonic_us(), self._host.now_us()
+            if self._monotonic_us() - before_us < TOLERANCE_US // 4:
                 return Instant(wall_us, before_us + self._offset_us)
 
     def _add(self, jump: Jump) -> None:

@@ -17,14 +17,12 @@ from __future__ import annotations
 import hashlib
 import io
 import re
-import secrets
 from collections.abc import Collection, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from itertools import takewhile
 from typing import Final, NamedTuple
 
 from quorate.ops.backup.errors import DamagedError, MissingError
-from quorate.ops.backup.objects import SECOND_US, WRITER, Snapshot, now_us
+from quorate.ops.backup.objects import SECOND_US, WRITER, Snapshot
 from quorate.ops.backup.records import (
     RECORD_BYTES_MAX,
     WRITERS,
@@ -104,7 +102,7 @@ def _read_newest(
                 damaged.append(error)
         return None
 
-    with ThreadPoolExecutor(READERS) as pool:
+    with store.host.executor(READERS) as pool:
         return [each for each in (pool.map if store.page_size else map)(read, series) if each is not None]
 
 
@@ -155,7 +153,7 @@ def write_horizon(store: Store, history: str, horizon: Horizon) -> None:
 
 def _next_name(store: Store, history: str, folder: str) -> str:
     number = max((each.number for each in list_records(store, history, folder)), default=0) + 1
-    return record_name(history, folder, number, secrets.token_hex(6))
+    return record_name(history, folder, number, store.host.random_id())
 
 
 def disagreement_name(snapshot: Snapshot) -> str:
@@ -177,7 +175,7 @@ def read_acknowledged(store: Store, history: str) -> set[str]:
 
 def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:
     """Record that a person has dealt with some disagreements and lost snapshots."""
-    write_record(store, _next_name(store, history, ACKNOWLEDGEMENTS), Acknowledgement(names, now_us()))
+    write_record(store, _next_name(store, history, ACKNOWLEDGEMENTS), Acknowledgement(names, store.host.now_us()))
 
 
 def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[RefusedCluster]:

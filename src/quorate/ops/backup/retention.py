@@ -34,7 +34,6 @@ from quorate.ops.backup.objects import (
     SNAPSHOTS,
     Segment,
     Snapshot,
-    now_us,
     parse_name,
 )
 from quorate.ops.backup.policy import Policy, base_for, periodic
@@ -60,7 +59,7 @@ class Pruned:
 
 def archive_time(histories: Sequence[ArchiveHistory]) -> Instant:
     """Return the current time for a process that is not an agent."""
-    return Instant(now_us(), max(each.steady_us for each in histories))
+    return Instant(histories[0].store.host.now_us(), max(each.steady_us for each in histories))
 
 
 def prune(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
@@ -255,7 +254,9 @@ def _leftovers(history: ArchiveHistory, horizon: Horizon) -> Iterator[str]:
     if not history.store.page_size:  # only a directory has temporary files, whose names begin with a dot
         for folder in (CHANGES, SNAPSHOTS, WRITERS, journal.HEADS, journal.CHECKPOINTS, journal.RETENTION):
             entries = history.store.entries(f"{history.name}/{folder}", ".")
-            yield from (each.name for each in takewhile(lambda e: "/." in e.name, entries) if is_abandoned(each))
+            for each in takewhile(lambda e: "/." in e.name, entries):
+                if is_abandoned(each, history.store.host.now_us() / SECOND_US):
+                    yield each.name
 
 
 def _delete(store: Store, names: Iterable[str]) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
@@ -97,7 +96,7 @@ def list_runs(
     bounds = [start, *splits]
     ranges = list(pairwise([*sorted({bounds[at * len(bounds) // LISTERS] for at in range(LISTERS)}), stop]))
     runs: list[Run] = []
-    with ThreadPoolExecutor(LISTERS) as pool:
+    with store.host.executor(LISTERS) as pool:
         for done, part in enumerate(pool.map(lambda each: list_runs(store, history, *each), ranges), 1):
             runs += part
             size = sum(each.size for each in runs)

@@ -27,6 +27,7 @@ from quorate.interfaces import DISK_FULL
 from quorate.ops.backup.bucket import OPTIONS, RejectionReason, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.credentials import client_environment, read_variables
 from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
+from quorate.ops.backup.host import Host
 
 CHUNK_BYTES: Final = 1 << 20
 DOWNLOAD_CHUNK_BYTES: Final = 64 << 10  # at least; each concurrent download holds several chunks
@@ -60,6 +61,8 @@ class Store(ABC):
     """Objects by name. A name is a relative path with slashes."""
 
     url: str
+    host = Host()
+    """The machine from which the store is used."""
     page_size = 0
     """How many entries one request lists, or 0 if every listing reads the whole folder."""
 
@@ -226,9 +229,9 @@ class DirectoryStore(Store):
                 os.unlink(os.path.basename(name), dir_fd=folder)
 
 
-def is_abandoned(entry: Entry) -> bool:
+def is_abandoned(entry: Entry, now_s: float) -> bool:
     """Return whether an entry is the temporary file of a write that was interrupted long ago."""
-    return entry.name.rpartition("/")[2].startswith(_TEMPORARY) and entry.modified_s < time.time() - ABANDONED_S
+    return entry.name.rpartition("/")[2].startswith(_TEMPORARY) and entry.modified_s < now_s - ABANDONED_S
 
 
 @contextmanager

@@ -37,7 +37,7 @@ from quorate.ops.backup.catalog import BUMP_MIN, ArchiveHistory, is_written, lat
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
-from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number, now_us
+from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number
 from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies
 from quorate.ops.backup.records import Head, RefusedCluster
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
@@ -253,7 +253,7 @@ class Admission:
             cluster_id=f"{position.cluster_id:x}",
             history_id=position.history_id,
             revision=position.revision,
-            time_us=now_us(),
+            time_us=history.store.host.now_us(),
             agent=self._settings.name,
             address=position.address,
             seen_us=seen_us,
@@ -281,7 +281,7 @@ def _watch(history: ArchiveHistory, position: Position) -> Head | None:
     tip = history.head
     if is_own(tip, position) or (tip.stopped and tip.is_at(position.address)):
         return tip
-    first_us, begun_us = 0, now_us()
+    first_us, begun_us = 0, history.store.host.now_us()
     for tip in later_tips(history, trust_stop=False):  # after a move, another member's agent may be about to start
         if is_own(tip, position):
             break

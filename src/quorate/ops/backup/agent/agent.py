@@ -12,9 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 import re
-import time
 from collections.abc import Coroutine
 from contextlib import aclosing, suppress
 from typing import Any, Final
@@ -25,7 +23,6 @@ from quorate.base.throttle import Throttle
 from quorate.base.units import MINUTE
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
-from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent import continuity
@@ -43,7 +40,7 @@ from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, snapshot_named
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.store import DirectoryStore, open_store
+from quorate.ops.backup.store import DirectoryStore, Store, open_store
 from quorate.ops.probe.access import Access
 
 RECONNECT_S: Final = 0.2
@@ -71,13 +68,14 @@ def check_settings(settings: AgentSettings) -> None:
 class Agent:
     """Backs up one cluster to one archive. `settings.recipients` must come from `codec.parse_recipients`."""
 
-    def __init__(self, access: Access, settings: AgentSettings, log: Log) -> None:
-        """Raises ArchiveError."""
+    def __init__(self, access: Access, settings: AgentSettings, log: Log, store: Store | None = None) -> None:
+        """`store` replaces the one at the settings' URL, and the agent runs on its host. Raises ArchiveError."""
         check_settings(settings)
         self._access = access
         self._settings = settings
         self._log = log
-        self._store = open_store(settings.url, settings.member_dir)
+        self._store = store or open_store(settings.url, settings.member_dir)
+        self._host = self._store.host
         self._standby = Standby(access, self._store, log) if settings.supervised else None
         self._writer: Writer | None = None
         self._gaps = self._errors = 0
@@ -120,9 +118,9 @@ class Agent:
 
     async def run(self) -> None:
         """Run until canceled. Unless the agent is supervised, raises ArchiveError or EtcdError if it cannot start."""
-        if not self._established:
-            await in_thread(history_names, self._store)  # report an unusable store even if the cluster is down
-        elif isinstance(self._store, DirectoryStore) and not await in_thread(os.path.isdir, self._store.url):
+        if not self._established:  # report an unusable store even if the cluster is down
+            await self._host.in_thread(history_names, self._store)
+        elif isinstance(self._store, DirectoryStore) and not await self._host.in_thread(os.path.isdir, self._store.url):
             text = "the archive directory does not exist, and will be created; check that its volume is mounted"
             self._log.warn(CALLER, text, path=self._store.url)
         while True:
@@ -140,7 +138,7 @@ class Agent:
         if not self._settings.supervised and (isinstance(error, RefusedError) or self._is_fatal(error)):
             raise error
         self._report(START, error)
-        await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * random.uniform(0.5, 1))
+        await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * self._host.uniform(0.5, 1))
 
     def _is_fatal(self, error: Exception) -> bool:
         is_lasting = isinstance(error, ArchiveError | PermissionDeniedError) and not isinstance(error, ReplacedError)
@@ -164,7 +162,7 @@ class Agent:
         if isinstance(error, PermissionDeniedError):
             text += f"; {LOGIN_HINT}"
         _, throttle = self._failing.get(activity, ("", Throttle(LOG_AGAIN_NS)))
-        if throttle.allows(time.monotonic_ns(), _NUMBERS.sub("", text)):
+        if throttle.allows(self._host.monotonic_ns(), _NUMBERS.sub("", text)):
             self._log.warn(CALLER, f"failed to {activity}; retrying", error=text)
         self._failing[activity] = text, throttle
         self._record_failures()
@@ -240,7 +238,7 @@ class Agent:
         except (ArchiveError, OSError) as error:
             writer.is_failing = True
             self._report("upload", error)
-            if isinstance(error, ReplacedError) and await in_thread(self._starter.may_replace, writer):
+            if isinstance(error, ReplacedError) and await self._host.in_thread(self._starter.may_replace, writer):
                 return await self._start_writer()
         else:
             writer.is_failing = False
@@ -291,7 +289,7 @@ class Agent:
 
     async def _session(self, client: Client, feed: Feed, writer: Writer, upkeep: Upkeep) -> None:
         observer = Observer(client, self._access, writer)
-        self._received_s = time.monotonic()
+        self._received_s = self._host.monotonic()
 
         async def receive() -> None:
             async with aclosing(feed.revisions()) as stream:
@@ -301,7 +299,7 @@ class Agent:
                         feed.stay_alert()
                     self._received_s = float("inf")  # waiting for the store is no stall
                     await writer.add_revisions(revisions)
-                    self._received_s = time.monotonic()
+                    self._received_s = self._host.monotonic()
 
         try:
             work = [receive(), self._poll(feed, observer, writer), observer.look_up_leases()]
@@ -311,7 +309,7 @@ class Agent:
 
     async def _poll(self, feed: Feed, observer: Observer, writer: Writer) -> None:
         while True:
-            next_s = time.monotonic() + TICK_S
+            next_s = self._host.monotonic() + TICK_S
             try:
                 await observer.poll()
             except (EtcdError, TimeoutError) as error:
@@ -321,14 +319,14 @@ class Agent:
             else:
                 self._report("poll the cluster", None)
                 if observer.revision <= writer.revision:
-                    self._received_s = max(self._received_s, time.monotonic())
-                if time.monotonic() > self._received_s + STALLED_S or not feed.is_connected():
+                    self._received_s = max(self._received_s, self._host.monotonic())
+                if self._host.monotonic() > self._received_s + STALLED_S or not feed.is_connected():
                     raise EtcdError(errors.UNAVAILABLE, "the watch has stopped delivering changes")
             await wait_at_most(LOOKUP_WAIT_S, observer.idle)
             observer.release()
             writer.notify()
             writer.due.set()
-            await asyncio.sleep(next_s - time.monotonic())
+            await asyncio.sleep(next_s - self._host.monotonic())
 
 
 async def _upload_after_remount(writer: Writer) -> None:

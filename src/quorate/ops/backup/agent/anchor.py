@@ -11,7 +11,6 @@ seconds. It may also serve a new head late, so the previous anchor counts until 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import IO, Final
@@ -29,7 +28,7 @@ class AnchoredStore(Store):
     """A store whose methods raise ReplacedError while it lacks the anchor. Each uploaded head becomes the anchor."""
 
     def __init__(self, store: Store, anchor: str = "") -> None:
-        self.url, self.page_size = store.url, store.page_size
+        self.url, self.host, self.page_size = store.url, store.host, store.page_size
         self.anchor = anchor
         self._store = store
         self._found = anchor  # the newest anchor that has been read
@@ -54,7 +53,7 @@ class AnchoredStore(Store):
     def put(self, name: str, file: IO[bytes]) -> None:
         self._check_if_needed()
         self._store.put(name, file)
-        begun_s, is_head = time.monotonic(), name.split("/")[1] in (HEADS, WRITERS)
+        begun_s, is_head = self.host.monotonic(), name.split("/")[1] in (HEADS, WRITERS)
         if self._check_at_s and not (is_head and begun_s >= self._check_at_s):
             return
         try:
@@ -65,7 +64,7 @@ class AnchoredStore(Store):
             raise
         except StoreError:  # a store that cannot be read must still get backups; the test restores report it
             is_head = False
-        is_slow = self.page_size and time.monotonic() > begun_s + SLOW_S
+        is_slow = self.page_size and self.host.monotonic() > begun_s + SLOW_S
         self._check_at_s = begun_s + SLOW_INTERVAL_S if is_slow else 0.0
         if is_head and self._found == self.anchor:
             self.anchor = name

@@ -11,7 +11,7 @@ until it has caught up.
 
 from __future__ import annotations
 
-import time
+import asyncio
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import Final
@@ -86,13 +86,14 @@ class Feed:
 
     def _rest(self) -> None:
         """Let changes accumulate. Waking up for each would take the processor from a member on the same machine."""
-        if self._link is not None and self._burst_bytes < BURST_BYTES and time.monotonic() >= self._alert_until_s:
+        is_alert = asyncio.get_running_loop().time() < self._alert_until_s
+        if self._link is not None and self._burst_bytes < BURST_BYTES and not is_alert:
             self._link.pause_reading(REST_S)
         self._burst_bytes = 0
 
     def stay_alert(self) -> None:
         """Read without rests for a while, because the TTL of a short-lived lease must be looked up at once."""
-        self._alert_until_s = time.monotonic() + ALERT_S
+        self._alert_until_s = asyncio.get_running_loop().time() + ALERT_S
 
     async def _open(self) -> Stream:
         limit = None if self._unlimited else RESPONSE_BYTES

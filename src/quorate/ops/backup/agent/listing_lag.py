@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection
 from typing import Final
 
@@ -23,17 +22,17 @@ def unlisted(store: Store, names: Collection[str]) -> list[str]:
 
 def wait_until_served(store: Store, name: str) -> None:
     """Give a bucket up to LAG_S to serve an object that was just written. Raises StoreError."""
-    until_s = time.monotonic() + LAG_S
-    while store.page_size and not store.exists(name) and time.monotonic() < until_s:
-        time.sleep(1)
+    until_s = store.host.monotonic() + LAG_S
+    while store.page_size and not store.exists(name) and store.host.monotonic() < until_s:
+        store.host.sleep(1)
 
 
 def wait_until_listed(store: Store, names: Collection[str]) -> None:
     """Wait for those of some objects that exist. Raises StoreError."""
-    until_s = time.monotonic() + LAG_MAX_S
+    until_s = store.host.monotonic() + LAG_MAX_S
     late = list(filter(store.exists, unlisted(store, names)))
-    while late and time.monotonic() < until_s:
-        time.sleep(1)
+    while late and store.host.monotonic() < until_s:
+        store.host.sleep(1)
         late = unlisted(store, late)
     if name := next(filter(store.exists, late), None):
         raise StoreError(f"{store.url} has not listed {name} within {LAG_MAX_S} s, so a restore would not find it")

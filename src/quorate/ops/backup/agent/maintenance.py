@@ -32,7 +32,7 @@ from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database, hash_kv, state_hash
 from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, ReplacedError, StoreError
 from quorate.ops.backup.journal import disagreement_name, read_horizon, write_record
-from quorate.ops.backup.objects import ENCRYPTED, Snapshot, now_us, snapshot_named
+from quorate.ops.backup.objects import ENCRYPTED, Snapshot, snapshot_named
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Disagreement, StateHash
 from quorate.ops.backup.replay import open_snapshot
@@ -40,7 +40,7 @@ from quorate.ops.backup.restore import restore_file
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.runs import runs_of
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.store import open_store
+from quorate.ops.backup.store import Store, open_store
 from quorate.ops.backup.target import Point
 
 MODULE: Final = "quorate.ops.backup.agent.maintenance"
@@ -90,11 +90,11 @@ class Outcome:
     segments: int = 0  # how many it has listed
 
 
-def run_job(job: Job) -> Outcome:
-    """Verify, and prune if that succeeded."""
+def run_job(job: Job, store: Store | None = None) -> Outcome:
+    """Verify, and prune if that succeeded. `store` replaces the one at the job's URL."""
     scratch = Scratch(job.work_dir)
     try:
-        archive = Archive(AnchoredStore(open_store(job.url), job.snapshot), job.identities, scratch)
+        archive = Archive(AnchoredStore(store or open_store(job.url), job.snapshot), job.identities, scratch)
         scratch.require(2 * job.size)
         wait_until_listed(archive.store, [job.snapshot, *job.recent])
         history = load_history(archive.store, job.history)
@@ -119,7 +119,7 @@ def run_job(job: Job) -> Outcome:
             outcome.segments = sum(each.count for each in history.load_segments())
         # The test restore can take minutes, in which somebody else may have pruned.
         history = with_records(history, [])
-        pruned = prune(archive, history, parse_policy(job.keep), Instant(now_us(), job.steady_us))
+        pruned = prune(archive, history, parse_policy(job.keep), Instant(archive.store.host.now_us(), job.steady_us))
         outcome.kept = read_horizon(archive.store, job.history, []).kept
         outcome.deleted = pruned.snapshots + pruned.segments
         outcome.kept_since_us = pruned.base.time_us if pruned.base else 0
@@ -171,7 +171,7 @@ def _compare_with_cluster(archive: Archive, history: ArchiveHistory, snapshot: S
 
 def _record(archive: Archive, snapshot: Snapshot, revision: int, job: Job) -> None:
     if not archive.store.exists(name := disagreement_name(snapshot)):
-        write_record(archive.store, name, Disagreement(snapshot.name, revision, now_us(), job.agent))
+        write_record(archive.store, name, Disagreement(snapshot.name, revision, archive.store.host.now_us(), job.agent))
 
 
 @contextmanager

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from contextlib import suppress
 from itertools import islice
@@ -17,7 +16,7 @@ from quorate.ops.backup import frames
 from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.writer import AUTH_ENABLED, Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
-from quorate.ops.backup.objects import history_cluster, now_us
+from quorate.ops.backup.objects import history_cluster
 from quorate.ops.backup.records import RaftMark
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.history import ask_history
@@ -57,6 +56,7 @@ class Observer:
         self._client = client
         self._access = access
         self._writer = writer
+        self._host = writer.host
         self.revision = writer.revision  # the cluster's, at the last poll
         self.auth = ""
         self._auth_index = -1  # the Raft index up to which `auth` is known to be current
@@ -69,7 +69,7 @@ class Observer:
         self._leases: set[int] = set()
         self._listed_revision = writer.revision
         self._list_at_s = 0.0
-        self._history_at_s = time.monotonic() + HISTORY_POLL_S
+        self._history_at_s = self._host.monotonic() + HISTORY_POLL_S
         self._in_sync = False  # whether the archive has no lease that `_leases` lacks
         self._lookups: dict[int, tuple[int, int]] = {}  # for each new lease, the time and revision that showed it
         self._has_lookups = asyncio.Event()
@@ -87,7 +87,7 @@ class Observer:
             if lease not in self._leases:
                 self._leases.add(lease)
                 self._listed = RaftMark()  # if the watch lags, the lease may have ended before the last list
-                self._lookups[lease] = now_us(), revision
+                self._lookups[lease] = self._host.now_us(), revision
                 self.idle.clear()
                 self._has_lookups.set()
 
@@ -118,12 +118,12 @@ class Observer:
             self._writer.head.addresses = (await addresses_of(self._client))[1]
             self._polled = RaftMark(status.raftTerm, status.raftAppliedIndex, self.revision)
         self._writer.mark(before, self._polled)
-        if not self._in_sync or (self._listed != self._polled and time.monotonic() >= self._list_at_s):
+        if not self._in_sync or (self._listed != self._polled and self._host.monotonic() >= self._list_at_s):
             await self._poll_leases(status.header.member_id)
         if status.raftIndex != self._auth_index:
             await self._poll_auth(status)
-        if not self._writer.head.history_id and time.monotonic() >= self._history_at_s:
-            self._history_at_s = time.monotonic() + HISTORY_POLL_S
+        if not self._writer.head.history_id and self._host.monotonic() >= self._history_at_s:
+            self._history_at_s = self._host.monotonic() + HISTORY_POLL_S
             # A migrated cluster takes this ID while it runs. Any other is recorded only if `continuity` accepts it.
             if (await ask_history(self._client)).id == UNRECORDED:
                 self._writer.head.history_id = UNRECORDED
@@ -142,7 +142,7 @@ class Observer:
         finally:
             await watcher.close()
         revision = (await self._client.range(_NO_KEY, count_only=True)).header.revision
-        self._held.append(Frame(frames.COMPACTED, now_us(), revision, pack_numbers([self._compacted])))
+        self._held.append(Frame(frames.COMPACTED, self._host.now_us(), revision, pack_numbers([self._compacted])))
         return revision
 
     async def _poll_leases(self, member_id: int) -> None:
@@ -159,13 +159,13 @@ class Observer:
         # restore keeps every lease that a key refers to.
         ended = min(self._listed_revision + 1, revision)
         if not self._in_sync:
-            self._held.append(Frame(frames.LEASES, now_us(), ended, pack_numbers(self._leases)))
+            self._held.append(Frame(frames.LEASES, self._host.now_us(), ended, pack_numbers(self._leases)))
         elif gone:
-            self._held.append(Frame(frames.REVOKED, now_us(), ended, pack_numbers(gone)))
+            self._held.append(Frame(frames.REVOKED, self._host.now_us(), ended, pack_numbers(gone)))
         self._in_sync, self._listed_revision = True, revision
         if answer.header.member_id == member_id and len(self._leases) == len(listed):  # a proxy may ask any member
             self._listed = self._polled
-        self._list_at_s = time.monotonic() + len(listed) / LEASES_PER_S
+        self._list_at_s = self._host.monotonic() + len(listed) / LEASES_PER_S
 
     async def look_up_leases(self) -> None:
         """Read the TTL of each new lease as soon as possible, because it cannot be read once the lease has ended."""
@@ -209,7 +209,8 @@ class Observer:
     def _set_auth(self, auth: str, revision: int) -> None:
         """Record a change at the earliest revision at which it can have happened."""
         if (self.auth or self._writer.head.auth) not in ("", auth):
-            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._writer.auth_revision + 1, revision)))
+            earliest = min(self._writer.auth_revision + 1, revision)
+            self._held.append(Frame(frames.AUTH_CHANGED, self._host.now_us(), earliest))
         self.auth = self._writer.auth = auth
         self._writer.auth_revision, self._auth_index = revision, -1
 

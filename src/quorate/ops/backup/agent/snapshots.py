@@ -7,7 +7,6 @@ temporary file, where its last revision is looked up.
 from __future__ import annotations
 
 import hashlib
-import time
 from contextlib import closing
 from typing import IO, Final
 
@@ -16,7 +15,6 @@ from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
-from quorate.client.process import in_thread
 from quorate.errors import CorruptError, RpcError
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent.snapshot_limit import REPAIRS
@@ -48,35 +46,35 @@ async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reas
     """Upload a snapshot file of at least the revision `oldest`, and close it."""
     with writer.scratch.file() as packed, writer.scratch.file() as spare:
         try:
-            revision, size = await in_thread(_compress, plain, packed)
+            revision, size = await writer.host.in_thread(_compress, plain, packed)
         except CorruptError as error:
             raise SnapshotError(f"the member sent a corrupt snapshot: {error.text}") from None
         if revision < oldest:
             raise EtcdError(errors.UNAVAILABLE, f"the member sent a snapshot of revision {revision}, which is too old")
-        await in_thread(plain.close)
-        stored, tail, suffix = await in_thread(writer.prepare, packed, spare)
+        await writer.host.in_thread(plain.close)
+        stored, tail, suffix = await writer.host.in_thread(writer.prepare, packed, spare)
         name = snapshot_name(writer.history, revision, taken.wall_us, reason, f"{taken.steady_us:019}-{tail}") + suffix
         await writer.record_jumps(revision)
         await _put(writer, name, stored, reason)
         snapshot = Snapshot(
             revision, taken.steady_us, taken.wall_us, name, reason, writer.head.writer, stored.seek(0, 2)
         )
-        await in_thread(spare.close)
+        await writer.host.in_thread(spare.close)
     writer.add_snapshot(snapshot, size)
     return snapshot
 
 
 async def _put(writer: Writer, name: str, stored: IO[bytes], reason: str) -> None:
-    begun_s, counts = time.monotonic(), True  # even if it is canceled, because its thread goes on
+    begun_s, counts = writer.host.monotonic(), True  # even if it is canceled, because its thread goes on
     try:
-        await in_thread(writer.store.put, name, stored)
+        await writer.host.in_thread(writer.store.put, name, stored)
         counts = reason in REPAIRS
     except FullError:
         counts = writer.store.page_size > 0  # a directory refuses before it writes
         raise
     finally:
         if counts:
-            writer.snapshot_limit.count(reason, begun_s, time.monotonic())
+            writer.snapshot_limit.count(reason, begun_s, writer.host.monotonic())
 
 
 async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:
@@ -91,9 +89,9 @@ async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:
             blobs.append(SNAPSHOT.decode(data).blob)
             size += len(data)
             if size >= CHUNK_BYTES:
-                await in_thread(file.writelines, blobs)
+                await writer.host.in_thread(file.writelines, blobs)
                 blobs, size = [], 0
-        await in_thread(file.writelines, blobs)
+        await writer.host.in_thread(file.writelines, blobs)
     except RpcError as error:
         client.channel.leave(link)
         raise public(error, False) from None

@@ -8,14 +8,11 @@ the same.
 from __future__ import annotations
 
 import asyncio
-import random
-import time
 from collections import Counter
 from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
-from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S
@@ -42,6 +39,7 @@ class Standby:
     def __init__(self, access: Access, store: Store, log: Log) -> None:
         self._access = access
         self._store = store
+        self._host = store.host
         self._log = log
         self.leader_changed = asyncio.Event()
         self.history = ""
@@ -50,20 +48,20 @@ class Standby:
 
     async def wait_for_turn(self, report: Report) -> None:
         """Return when this agent should upload."""
-        changed_s = read_at_s = time.monotonic()
-        patience_s = STALE_S + random.uniform(0, 2 * TICK_S)
+        changed_s = read_at_s = self._host.monotonic()
+        patience_s = STALE_S + self._host.uniform(0, 2 * TICK_S)
         async with self._access.client() as client:
             while True:
                 is_leader, can_serve, cluster_id = await _role(client)
                 if is_leader:
                     return
-                if cluster_id and time.monotonic() >= read_at_s:
-                    read_at_s, before = time.monotonic() + ARCHIVE_POLL_S, self.tip
+                if cluster_id and self._host.monotonic() >= read_at_s:
+                    read_at_s, before = self._host.monotonic() + ARCHIVE_POLL_S, self.tip
                     try:
-                        await in_thread(self._read_tip, cluster_id, await _address(client))
+                        await self._host.in_thread(self._read_tip, cluster_id, await _address(client))
                     except ArchiveError as error:
                         report("read the archive", error)
-                        changed_s = time.monotonic()  # after an outage, the others need time too
+                        changed_s = self._host.monotonic()  # after an outage, the others need time too
                         continue
                     report("read the archive", None)
                     if self.tip.stopped and self.tip.writer != self._tried and can_serve:
@@ -71,14 +69,14 @@ class Standby:
                         self._log.info(CALLER, "the uploading agent has stopped; taking over")
                         return
                     if self.tip != before or not can_serve:
-                        changed_s = time.monotonic()
+                        changed_s = self._host.monotonic()
                         if before.writer and can_serve:
                             read_at_s = changed_s + CALM_POLL_S
                             report(START, None)
-                    elif time.monotonic() >= changed_s + patience_s:
+                    elif self._host.monotonic() >= changed_s + patience_s:
                         self._log.info(CALLER, "no other agent is uploading; taking over")
                         return
-                await self._wait_for_leader_change(read_at_s - time.monotonic() if cluster_id else RETRY_S)
+                await self._wait_for_leader_change(read_at_s - self._host.monotonic() if cluster_id else RETRY_S)
 
     async def _wait_for_leader_change(self, timeout_s: float) -> None:
         await wait_at_most(timeout_s, self.leader_changed)
@@ -106,14 +104,14 @@ class Standby:
         changes: Counter[str] = Counter()
         async with self._access.client() as client:
             while True:
-                await asyncio.sleep(TICK_S * random.uniform(1, 1.5))
+                await asyncio.sleep(TICK_S * self._host.uniform(1, 1.5))
                 if (await _role(client))[0]:
                     seen, changes = {}, Counter()
                     await self._wait_for_leader_change(CALM_POLL_S)
                     continue
                 try:
                     since_us = writer.now().steady_us - OVERLAP_US
-                    heads = await in_thread(read_heads_after, self._store, writer.history, since_us)
+                    heads = await self._host.in_thread(read_heads_after, self._store, writer.history, since_us)
                 except ArchiveError:
                     continue  # the uploads report it
                 others = {head.writer: head for head in heads if head.writer != writer.head.writer}

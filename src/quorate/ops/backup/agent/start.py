@@ -7,12 +7,10 @@ substitute for the archive itself.
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
-from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent import continuity
 from quorate.ops.backup.agent.admission import Admission, tip_of
@@ -25,7 +23,6 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_history, read_tip
 from quorate.ops.backup.errors import ArchiveError, FullError, ReplacedError, StoreError
 from quorate.ops.backup.journal import OVERLAP_US, newest_head, read_heads
-from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.policy import is_shorter, parse_policy
 from quorate.ops.backup.records import Head, horizon_name
 from quorate.ops.backup.retention import prune
@@ -46,6 +43,7 @@ class Starter:
     def __init__(self, access: Access, store: Store, settings: AgentSettings, log: Log) -> None:
         self._access = access
         self._store = store
+        self._host = store.host
         self._settings = settings
         self._log = log
         self._admission = Admission(settings)
@@ -62,8 +60,8 @@ class Starter:
     def _has_waited(self, wait_s: float = ABSENCE_S) -> bool:
         """Note that the archive is absent, and return whether that has lasted long enough."""
         if self._absent_since_s is None:
-            self._absent_since_s = time.monotonic()
-        return time.monotonic() >= self._absent_since_s + wait_s
+            self._absent_since_s = self._host.monotonic()
+        return self._host.monotonic() >= self._absent_since_s + wait_s
 
     def may_replace(self, writer: Writer) -> bool:
         """Return whether to apply to the store that has taken the place of a writer's. This blocks."""
@@ -87,12 +85,12 @@ class Starter:
         except FullError:
             await prune_full_store(writer)
             await writer.start()
-        await in_thread(_confirm, writer, histories, previous)
+        await self._host.in_thread(_confirm, writer, histories, previous)
         writer.kept = [snapshot.name for each in histories if each.name == history for snapshot in each.snapshots]
         if (history, tip.begun_us) == (seen.history, seen.head.begun_us) and (previous or not tip.revision):
             await self._record_loss(writer, [*(previous.kept if previous else []), seen.head.snapshot])
         self._unwritten_us = range(
-            max([0, *[each.head.clock_us for each in histories]]) + 1, 0 if previous else now_us()
+            max([0, *[each.head.clock_us for each in histories]]) + 1, 0 if previous else self._host.now_us()
         )
         if previous is not None:
             self._left = previous.store.anchor if self._has_waited() else ""
@@ -127,27 +125,28 @@ class Starter:
         while True:
             async with self._access.client() as client:
                 await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
-                names = await in_thread(history_names, self._store)
-                histories = [await in_thread(load_history, self._store, name) for name in names]
-                tips = {each.name: await in_thread(tip_of, each) for each in histories}
+                names = await self._host.in_thread(history_names, self._store)
+                histories = [await self._host.in_thread(load_history, self._store, name) for name in names]
+                tips = {each.name: await self._host.in_thread(tip_of, each) for each in histories}
                 position = await continuity.position_of(client)  # after the tips, because another agent may be writing
                 fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
                 is_emptied = seen.head.revision and not any(each.revision for each in tips.values())
                 refills = is_emptied and not await continuity.divergence(client, position, *seen)
             if previous is None:
                 self._wait_if_absent(seen, tips)
-                self._earliest = position.revision, now_us()
+                self._earliest = position.revision, self._host.now_us()
             else:
                 fits = {name: self._recall(fits[name], each, previous) for name, each in tips.items()}
             if refills and seen.head.is_at(position.address) and not self._admission.has_rival:
                 tip = Tip(seen.history, _emptied(seen.head))
             else:
-                tip = Tip(*await in_thread(self._admission.admit, histories, position, fits))
+                tip = Tip(*await self._host.in_thread(self._admission.admit, histories, position, fits))
             # That can take seconds, in which another agent may have started a history, even one of the same name.
-            is_unlisted = tip.history not in names and await in_thread(self._store.exists, horizon_name(tip.history))
+            horizon = horizon_name(tip.history)
+            is_unlisted = tip.history not in names and await self._host.in_thread(self._store.exists, horizon)
             if is_unlisted and not self._has_waited():
-                await in_thread(time.sleep, 1)
-            elif await in_thread(history_names, self._store) == names:
+                await self._host.in_thread(self._host.sleep, 1)
+            elif await self._host.in_thread(history_names, self._store) == names:
                 return tip, histories
 
     def _wait_if_absent(self, seen: Tip, tips: dict[str, Head]) -> None:
@@ -185,5 +184,6 @@ def _confirm(writer: Writer, histories: list[ArchiveHistory], previous: Writer |
 async def prune_full_store(writer: Writer) -> None:
     """Apply the policy to a full store, in which the snapshot for a test restore may not fit."""
     with suppress(ArchiveError):  # the failed write is the error to report
-        history = await in_thread(load_history, writer.store, writer.history)
-        await in_thread(prune, Archive(writer.store), history, parse_policy(writer.head.keep), writer.now())
+        history = await writer.host.in_thread(load_history, writer.store, writer.history)
+        policy = parse_policy(writer.head.keep)
+        await writer.host.in_thread(prune, Archive(writer.store), history, policy, writer.now())

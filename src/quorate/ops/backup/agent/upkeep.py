@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict
@@ -14,7 +11,6 @@ from typing import Final
 
 from quorate.base.units import human_bytes
 from quorate.client.errors import CompactedError, EtcdError
-from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.listing_lag import unlisted
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
@@ -25,6 +21,7 @@ from quorate.ops.backup.agent.survey import survey
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError
+from quorate.ops.backup.host import Host
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.backup.records import StateHash
@@ -49,6 +46,7 @@ class Upkeep:
     def __init__(self, access: Access, writer: Writer, log: Log, report: Report) -> None:
         self._access = access
         self._writer = writer
+        self._host = writer.host
         self._log = log
         self._report = report
         self._damaged = ""  # a snapshot that failed its test restore
@@ -68,17 +66,17 @@ class Upkeep:
             await self._writer.changed.wait()
             if not (reason := self.next_snapshot(observer.auth)):
                 continue
-            begun_s = time.monotonic()
+            begun_s = self._host.monotonic()
             try:
                 await self._take_snapshot(observer, reason)
             except (EtcdError, ArchiveError, OSError) as error:
                 self._report("take a snapshot", error)
                 await asyncio.sleep(retry_s)
-                retry_s = min(2 * retry_s, max(10 * RETRY_S, 10 * (time.monotonic() - begun_s)), RETRY_MAX_S)
+                retry_s = min(2 * retry_s, max(10 * RETRY_S, 10 * (self._host.monotonic() - begun_s)), RETRY_MAX_S)
             else:
                 self._report("take a snapshot", None)
                 retry_s = RETRY_S
-            await asyncio.sleep(time.monotonic() - begun_s)  # the member is not asked for snapshots all the time
+            await asyncio.sleep(self._host.monotonic() - begun_s)  # the member is not asked for snapshots all the time
 
     def next_snapshot(self, auth: str) -> str:
         """Return the reason for a snapshot that should be taken now, or "". `auth` is the observer's."""
@@ -89,7 +87,7 @@ class Upkeep:
                 self._report("take a snapshot", None)
             return ""
         head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us
-        wait_s = writer.snapshot_limit.wait_s(reason, time.monotonic())
+        wait_s = writer.snapshot_limit.wait_s(reason, self._host.monotonic())
         if wait_s > 10 * RETRY_S and not self._is_limited:
             text = "delaying a full snapshot, because several were needed in a row"
             self._log.warn(CALLER, text, reason=reason, delay=f"{wait_s:.0f}s")
@@ -121,7 +119,7 @@ class Upkeep:
 
     async def _take_snapshot(self, observer: Observer, reason: str) -> None:
         writer, head = self._writer, self._writer.head
-        begun_s, change_bytes, is_damaged = time.monotonic(), head.change_bytes, head.snapshot == self._damaged
+        begun_s, change_bytes, is_damaged = self._host.monotonic(), head.change_bytes, head.snapshot == self._damaged
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
@@ -131,7 +129,7 @@ class Upkeep:
             head.change_bytes -= change_bytes
             head.window_start_us = snapshot.time_us if is_damaged else head.window_start_us
             observer.resync()
-        took = f"{time.monotonic() - begun_s:.1f}s"
+        took = f"{self._host.monotonic() - begun_s:.1f}s"
         stored = human_bytes(snapshot.size)
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
 
@@ -148,7 +146,7 @@ class Upkeep:
         """Copy what other processes record in the archive into the head, and so into the metrics."""
         writer, head = self._writer, self._writer.head
         try:
-            found = await in_thread(survey, writer.store, writer.history, head)
+            found = await self._host.in_thread(survey, writer.store, writer.history, head)
         except ArchiveError:
             return
         if len(found.disagreements) > head.disagreements:
@@ -167,7 +165,7 @@ class Upkeep:
         snapshot = snapshot_named(writer.head.snapshot)
         if snapshot is None or snapshot.name == self._damaged:
             return
-        store = writer.store
+        store, in_thread = writer.store, self._host.in_thread
         with suppress(ArchiveError):  # a listing costs less than the start of a download
             if await in_thread(unlisted, store, [snapshot.name]) and not await in_thread(store.exists, snapshot.name):
                 horizon = await in_thread(read_horizon, store, writer.history, [])
@@ -183,7 +181,7 @@ class Upkeep:
         head = self._writer.head
         overdue = _has_passed(self._writer.settings.verify_interval_s, self._verified_at, self._writer.now())
         wanted = overdue or head.snapshot != self._verified or bool(head.verify_error)
-        return wanted and time.monotonic() >= self._verify_at_s
+        return wanted and self._host.monotonic() >= self._verify_at_s
 
     def _can_verify(self) -> bool:
         return not self._writer.settings.recipients or bool(self._writer.identities)
@@ -209,7 +207,7 @@ class Upkeep:
 
     async def _verify(self) -> None:
         writer, settings = self._writer, self._writer.settings
-        begun_s, head, identities = time.monotonic(), writer.head, writer.identities
+        begun_s, head, identities = self._host.monotonic(), writer.head, writer.identities
         snapshot, revision, size = head.snapshot, head.revision, head.database_bytes + head.change_bytes
         hashed: tuple[int | None, int] = None, 0
         try:
@@ -219,7 +217,7 @@ class Upkeep:
                 hashed = answer.hash, answer.compact_revision
         except CompactedError:  # this lasts if the uploads are stuck, or if etcd 3.4 is idle
             if revision != self._compacted:
-                self._compacted, self._verify_at_s = revision, time.monotonic() + 2 * TICK_S
+                self._compacted, self._verify_at_s = revision, self._host.monotonic() + 2 * TICK_S
                 return
         job = Job(
             url=settings.url,
@@ -239,7 +237,7 @@ class Upkeep:
             recent=[writer.store.anchor, *writer.recent],
             survey=begun_s >= self._survey_at_s,
         )
-        outcome = await _run_child(job)
+        outcome = await _run_child(self._host, job)
         await self.check_findings()
         self._note_outcome(job, outcome, begun_s)
 
@@ -254,10 +252,10 @@ class Upkeep:
             head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
             self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)
         writer.kept = outcome.kept or writer.kept
-        took_s = time.monotonic() - begun_s
+        took_s = self._host.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0
         rest_s = max(VERIFY_REST * took_s, 2 ** min(self._failures, 20)) if outcome.error else VERIFY_REST * took_s
-        self._verify_at_s = time.monotonic() + min(rest_s, settings.verify_interval_s)
+        self._verify_at_s = self._host.monotonic() + min(rest_s, settings.verify_interval_s)
         head.verify_error = outcome.error
         self._report("verify the archive", ArchiveError(outcome.error) if outcome.error else None)
         if outcome.error:
@@ -279,28 +277,8 @@ def _has_passed(interval_s: float, since: Instant, now: Instant) -> bool:
     return max(abs(now.wall_us - since.wall_us), now.steady_us - since.steady_us) >= interval_s * SECOND_US
 
 
-async def _run_child(job: Job) -> Outcome:
-    # -P keeps the working directory out of sys.path. A session of its own keeps Ctrl-C for the parent.
-    # uvloop's subprocesses are not used, because they do not inherit ignored signals.
-    command, pipe = [sys.executable, "-P", "-m", MODULE], subprocess.PIPE
-    child = subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True)
-
-    def exchange() -> bytes:
-        assert child.stdin is not None
-        assert child.stdout is not None
-        with suppress(BrokenPipeError), child.stdin, child.stdout:
-            child.stdin.write(json.dumps(asdict(job)).encode() + b"\n")
-            child.stdin.flush()  # not closed, because the child then exits
-            return child.stdout.read()
-        return b""
-
-    try:
-        output = await in_thread(exchange)
-    except asyncio.CancelledError:
-        child.kill()
-        raise
-    finally:
-        status = await in_thread(child.wait)
+async def _run_child(host: Host, job: Job) -> Outcome:
+    status, output = await host.run_child(MODULE, json.dumps(asdict(job)).encode())
     if status:
         return Outcome(f"the process of the test restore exited with status {status}")
     return Outcome(**json.loads(output))

@@ -9,13 +9,11 @@ import asyncio
 import hashlib
 import io
 import json
-import secrets
 from collections import deque
 from dataclasses import dataclass, field, replace
 from itertools import dropwhile
 from typing import IO, Final
 
-from quorate.client.process import in_thread
 from quorate.ops.backup import codec, journal
 from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.continuity import change_hash_of
@@ -68,14 +66,15 @@ class Writer:
 
     def __init__(self, store: Store, limit: SnapshotLimit, settings: AgentSettings, history: str, tip: Head) -> None:
         self.store = AnchoredStore(store)
+        self.host = store.host
         self.snapshot_limit = limit
         self.scratch = Scratch(settings.work_dir)
         self.settings = settings
         self.history = history
-        self.clock = Clock(Instant(tip.clock_us, tip.steady_us), tip.jumps, tip.revision)
+        self.clock = Clock(self.host, Instant(tip.clock_us, tip.steady_us), tip.jumps, tip.revision)
         self.head = replace(
             tip,
-            writer=secrets.token_hex(6),
+            writer=self.host.random_id(),
             agent=settings.name,
             recipients=settings.recipients,
             new_recipients=tip.new_recipients or (bool(tip.snapshot) and tip.recipients != settings.recipients),
@@ -139,18 +138,18 @@ class Writer:
 
     async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
-        if not self.head.revision and not await in_thread(self.store.exists, horizon_name(self.history)):
-            await in_thread(journal.write_record, self.store, horizon_name(self.history), Horizon())
+        if not self.head.revision and not await self.host.in_thread(self.store.exists, horizon_name(self.history)):
+            await self.host.in_thread(journal.write_record, self.store, horizon_name(self.history), Horizon())
         head = self._stamped()
-        await in_thread(journal.write_record, self.store, head_name(self.history, head.writer), head)
+        await self.host.in_thread(journal.write_record, self.store, head_name(self.history, head.writer), head)
         self.written = head
 
     async def record_loss(self, snapshots: list[str]) -> None:
         """Record that some snapshots should exist, so that they stay reported."""
-        horizon = await in_thread(journal.read_horizon, self.store, self.history, [])
+        horizon = await self.host.in_thread(journal.read_horizon, self.store, self.history, [])
         named = [each.name for each in map(snapshot_named, snapshots) if each and not horizon.expires(each)]
         horizon = replace(horizon, kept=sorted({*horizon.kept, *named}))
-        await in_thread(journal.write_horizon, self.store, self.history, horizon)
+        await self.host.in_thread(journal.write_horizon, self.store, self.history, horizon)
 
     def renew_key(self) -> None:
         """Call before a snapshot. From then on, objects are also encrypted to a key that only this process has.
@@ -184,14 +183,15 @@ class Writer:
     async def tidy(self) -> None:
         """Catch up with the steady time of other writers, and delete own heads that are superseded."""
         start_us = self.now().steady_us
-        for each in await in_thread(list, journal.list_records(self.store, self.history, journal.HEADS, start_us)):
+        later = journal.list_records(self.store, self.history, journal.HEADS, start_us)
+        for each in await self.host.in_thread(list, later):
             self._current_us += self.clock.advance_to(each.number)
         names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
         names = [each for each in names if each != self.store.anchor]  # an old one, if reads have been failing
         if names and start_us >= self._delete_at_us:
             assert max(names) < self._head_names[0], "only superseded heads are deleted"
             try:
-                await in_thread(self.store.delete, names)
+                await self.host.in_thread(self.store.delete, names)
             except StoreError:  # retention deletes them, or reports why it cannot
                 self._delete_at_us = start_us + HOUR_US
 
@@ -272,11 +272,11 @@ class Writer:
                 if head.revision:
                     head.gap_revisions = [*head.gap_revisions, head.revision][-PERIODS_MAX:]
             else:
-                batch.packed = batch.packed or await in_thread(self._pack, batch, head.segment, head.snapshot)
+                batch.packed = batch.packed or await self.host.in_thread(self._pack, batch, head.segment, head.snapshot)
                 name, stored = batch.packed
                 await self.record_jumps(batch.first - 1)
                 # Each attempt has its own file objects, because the thread of a canceled one may still be reading.
-                await in_thread(self.store.put, name, io.BytesIO(stored))
+                await self.host.in_thread(self.store.put, name, io.BytesIO(stored))
                 head.segment = name
                 self.recent.append(name)
                 head.change_bytes += batch.size
@@ -303,12 +303,12 @@ class Writer:
             return
         head = self._stamped()
         name = journal.record_name(self.history, journal.HEADS, head.steady_us, head.writer)
-        await in_thread(journal.write_record, self.store, name, head)
+        await self.host.in_thread(journal.write_record, self.store, name, head)
         self.written = head
         self._head_names.append(name)
         if head.steady_us >= self._checkpoint_at_us:
             name = journal.record_name(self.history, journal.CHECKPOINTS, head.steady_us, head.writer)
-            await in_thread(journal.write_record, self.store, name, head)
+            await self.host.in_thread(journal.write_record, self.store, name, head)
             self._checkpoint_at_us = head.steady_us + HOUR_US
 
     def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes]:
