@@ -68,7 +68,7 @@ ARCHIVE: Final = (
         ArchiveSeeds(2, "--only mixed_copy"),
         (
             Edit("ops/backup/catalog.py", "read_lineages(store, name, heads)", "[]"),
-            Edit("ops/backup/descent.py", "        if writer in self.writers:", "        if True:"),
+            Edit("ops/backup/ancestry/descent.py", "        if writer in self.writers:", "        if True:"),
         ),
     ),
     Fault(

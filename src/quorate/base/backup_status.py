@@ -22,6 +22,7 @@ class AgentStatus:
     problems: int = 0
     disagreements: int = 0
     shared: bool = False
+    directory_missing: bool = False
     encrypted: bool = False
     error: str = ""  # what is failing now, if anything
 
@@ -61,7 +62,7 @@ METRICS: Final = (
         "quorate_backup_problems",
         "gauge",
         "Problems that this agent knows of, such as failing snapshots, failing retention or missing objects. "
-        "Disagreements and a shared archive count too.",
+        "Disagreements, a shared archive and a missing directory count too.",
     ),
     (
         "disagreements",
@@ -69,7 +70,18 @@ METRICS: Final = (
         "gauge",
         "Times that the archive and the cluster had different data, and that nobody has acknowledged.",
     ),
-    ("shared", "quorate_backup_shared", "gauge", "1 if another cluster writes to the archive, or tries to."),
+    (
+        "shared",
+        "quorate_backup_shared",
+        "gauge",
+        "1 if another cluster writes to the archive or tries to, or a split is open.",
+    ),
+    (
+        "directory_missing",
+        "quorate_backup_directory_missing",
+        "gauge",
+        "1 if the archive directory is absent, and --backup-restore-if-empty keeps the agent from creating it again.",
+    ),
     (
         "encrypted",
         "quorate_backup_encrypted",

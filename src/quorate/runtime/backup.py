@@ -121,6 +121,7 @@ class BackupAgent(Child):
             "keep": settings.backup_keep,
             "work_dir": settings.backup_work_dir,
             "name": settings.server.name,
+            "restore_if_empty": settings.backup_restore_if_empty,
             "member_dir": os.path.abspath(settings.server.member_dir),
         }
         # In its own session, the agent and its children do not get the signals of the member's terminal.
@@ -227,7 +228,7 @@ class BackupAgent(Child):
         if status := _status_in(line):
             self._silent_ns, self._down = 0, False
             # A new process reports zeros until it has read the archive. The last values are still true.
-            known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
+            known = status if status["revision"] or status["upload_s"] else ("active", "directory_missing", *_COUNTERS)
             self._status.update({field: status[field] for field in known})
         else:
             self.log_line(CALLER, line)

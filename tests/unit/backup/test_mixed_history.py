@@ -8,6 +8,7 @@ import pytest
 
 from quorate.ops.backup import database
 from quorate.ops.backup.agent.continuity import Position, compare
+from quorate.ops.backup.ancestry.overlap import Overlaps
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.clock import Instant
@@ -15,7 +16,6 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.frames import EVENTS, Frame
 from quorate.ops.backup.journal import CHECKPOINTS, record_name, write_record
 from quorate.ops.backup.objects import DAY_US, SECOND_US, Segment
-from quorate.ops.backup.overlap import Overlaps
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.summary import summarize

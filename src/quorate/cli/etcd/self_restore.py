@@ -42,7 +42,7 @@ from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.startup.archive import Result
-from quorate.server.boot.dirs import MEMBERSHIP_STATE, RESTORING, make_path_durable
+from quorate.server.boot.dirs import BACKUP_DIRECTORY, MEMBERSHIP_STATE, RESTORING, make_path_durable
 from quorate.storage.wal import has_segments
 
 PROGRESS_S: Final = 5.0
@@ -139,7 +139,8 @@ def restore_if_empty(
 
 
 def _has_files(member_dir: str) -> bool:
-    return any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(member_dir) for name in files)
+    names = (name for _, _, files in os.walk(member_dir) for name in files)
+    return any(not name.startswith((MEMBERSHIP_STATE, BACKUP_DIRECTORY)) for name in names)
 
 
 def _clean_up(options: RestoreOptions) -> None:

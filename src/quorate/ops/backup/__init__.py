@@ -5,11 +5,10 @@ Reading order:
   `frames` (the content of a segment), `codec` (compression and encryption).
 - Access: `host` (clocks and threads), `bucket` (a bucket's URL, settings and errors), `store` (directories and
   buckets), `scratch` (temporary files), `progress`, `archive` (reading objects).
-- Listing: `journal` (the JSON objects), `runs` (segments), `lineage` (which writers had the same cluster),
-  `split` (the sides of two copies), `catalog` (windows, gaps and findings), `summary`.
+- Listing: `journal` (the JSON objects), `runs` (segments), `ancestry/` (which writers had the same cluster),
+  `catalog` (windows, gaps and findings), `summary`.
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
-  `replay` (reading its objects), `descent` (which segments belong to a snapshot), `overlap` (comparing writers),
-  `database` (bbolt files), `restore`. `key_changes` finds a mistake.
+  `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.
 - Upkeep: `verify`, `policy`, `retention`.
 - Writing: `agent/`.
 - Putting keys back on a running cluster: `undo/`.

@@ -15,6 +15,8 @@ from itertools import pairwise
 from typing import Final
 
 from quorate.base.shell import shell_word
+from quorate.ops.backup.ancestry.lineage import Lineage, find_mixture, read_lineages
+from quorate.ops.backup.ancestry.split import sides_of
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.journal import (
     disagreement_name,
@@ -27,7 +29,6 @@ from quorate.ops.backup.journal import (
     read_splits,
     write_acknowledgement,
 )
-from quorate.ops.backup.lineage import Lineage, find_mixture, read_lineages
 from quorate.ops.backup.objects import (
     FOREVER,
     HISTORY,
@@ -43,7 +44,6 @@ from quorate.ops.backup.objects import (
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, RefusedCluster
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
-from quorate.ops.backup.split import sides_of
 from quorate.ops.backup.store import DirectoryStore, Store
 
 HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
@@ -240,7 +240,7 @@ class ArchiveHistory:
 
     def chosen(self) -> ArchiveHistory:
         """Return the side of a split that the operator has chosen, and otherwise all of the history."""
-        return next((self._only(each) for each in self.lineages if each.is_chosen), self)
+        return next((replace(self._only(each), refusals=[]) for each in self.lineages if each.is_chosen), self)
 
     def merged(self) -> ArchiveHistory:
         """Return the history with all writers trusted, for a user who knows that one cluster wrote it."""

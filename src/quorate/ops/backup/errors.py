@@ -26,6 +26,20 @@ class ReplacedError(StoreError):
         super().__init__(f"the archive {url} seems to be unmounted, emptied or replaced: {sign}")
 
 
+class AbsentError(StoreError):
+    """The archive's directory has existed, and must not be created again."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__(
+            f"the archive directory {path} does not exist, although this member has used it; mount its volume, or "
+            "create the directory if the archive is lost"
+        )
+
+
+class OverdueError(StoreError):
+    """An operation is still running after a long time."""
+
+
 class DamagedError(ArchiveError):
     """An object is missing, or its content is wrong."""
 

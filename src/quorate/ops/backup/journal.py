@@ -129,9 +129,10 @@ def read_heads(store: Store, history: str, damaged: list[DamagedError], limit: i
     return _read_newest(store, Head, series, damaged)
 
 
-def read_heads_after(store: Store, history: str, steady_us: int) -> list[Head]:
-    """Return the last head of each writer that has written one after a time."""
-    return _read_newest(store, Head, _by_author(list_records(store, history, HEADS, steady_us + 1)), [])
+def read_heads_after(store: Store, history: str, steady_us: int, skipped: str = "") -> list[Head]:
+    """Return the last head of each writer that has written one after a time, except for the writer `skipped`."""
+    records = (each for each in list_records(store, history, HEADS, steady_us + 1) if each.author != skipped)
+    return _read_newest(store, Head, _by_author(records), [])
 
 
 def newest_head(heads: Iterable[Head]) -> Head:
@@ -177,7 +178,7 @@ def read_splits(store: Store, history: str) -> list[tuple[str, str]]:
     return [(each[1], each[2]) for each in matches if each]
 
 
-def write_split(store: Store, history: str, writers: Iterable[str], split: Split) -> None:
+def write_split(store: Store, history: str, writers: tuple[str, str], split: Split) -> None:
     """Record that two writers have different data, unless that is recorded."""
     if not store.exists(name := f"{history}/{SPLITS}/{'-'.join(sorted(writers))}.json"):
         write_record(store, name, split)

@@ -1,7 +1,7 @@
 """Reads what a point depends on: a snapshot, and the segments from there to the point.
 
 Segments of several writers may overlap. Each revision is taken from the first segment that has it, so a damaged object
-matters only if no other has its content. `descent` decides which writers' segments belong to the snapshot.
+matters only if no other has its content. `ancestry` decides which writers' segments belong to the snapshot.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from quorate.errors import CorruptError
 from quorate.mvcc.record import encode_tombstone
 from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.ops.backup import frames
+from quorate.ops.backup.ancestry.descent import Descent
+from quorate.ops.backup.ancestry.overlap import Overlaps
 from quorate.ops.backup.archive import Archive, SegmentContent
+from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
-from quorate.ops.backup.descent import Descent
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, parse_name, show_time
-from quorate.ops.backup.overlap import Overlaps
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
@@ -38,7 +39,12 @@ class _UnrelatedError(ArchiveError):
 
     def __init__(self, text: str, named: set[str]) -> None:
         super().__init__(text)
-        self.named = named
+        self._named = named
+
+    def ruled_out(self, usable: list[Snapshot], base: Snapshot) -> list[Snapshot]:
+        """Return the snapshot, and those between it and the one that the changes name, which would fail too."""
+        named = max([each for each in usable if each.name in self._named and each < base], default=base)
+        return [base, *[each for each in usable if named < each < base]]
 
 
 class State:
@@ -265,11 +271,7 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
             if not usable:
                 cause = "; ".join(map(str, damaged.values())) or "the snapshot or a segment before it is missing"
                 raise next(iter(unrelated.values()), None) or unrestorable(intact, point.revision, cause)
-            # Up to a disagreement, restore the archive's version. The cluster's version is in the later revisions.
-            disputed = [s for s, last in intact.disputed().items() if s in usable and point.revision <= last]
-            base = next(filter(point.includes, disputed), None) or max(
-                filter(point.includes, usable), default=usable[0]
-            )
+            base = _best_base(intact, usable, point)
             with ExitStack() as files:
                 try:
                     file = files.enter_context(archive.snapshot(base))
@@ -280,9 +282,8 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
                     state.replay()
                 except DamagedError as error:
                     damaged[base.name] = error
-                except _UnrelatedError as error:  # go back to the snapshot that those changes name, or to the next one
-                    named = max([each for each in usable if each.name in error.named and each < base], default=None)
-                    unrelated |= {s.name: error for s in usable if s == base or (named and named < s < base)}
+                except _UnrelatedError as error:
+                    unrelated |= {each.name: error for each in error.ruled_out(usable, base)}
                 else:
                     try:
                         yield state
@@ -290,6 +291,12 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
                         raise unrestorable(history.without([base.name]), point.revision, error) from None
                     return
             history = history.part_of or history
+
+
+def _best_base(history: ArchiveHistory, usable: list[Snapshot], point: Point) -> Snapshot:
+    # Up to a disagreement, restore the archive's version. The cluster's version is in the later revisions.
+    disputed = [each for each, last in history.disputed().items() if each in usable and point.revision <= last]
+    return next(filter(point.includes, disputed), None) or max(filter(point.includes, usable), default=usable[0])
 
 
 def open_snapshot(file: IO[bytes], snapshot: Snapshot) -> Database:

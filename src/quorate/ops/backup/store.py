@@ -166,7 +166,7 @@ class DirectoryStore(Store):
         with self._accessing("write", name):
             size = file.seek(0, os.SEEK_END)
             file.seek(0)
-            _make_folder(self.url)
+            self._create()
             with self._folder_of(name, create=True) as folder:
                 # Records may use the reserve, because they report the failure and let retention free space.
                 if size > SMALL_BYTES or not name.endswith(".json"):
@@ -174,6 +174,9 @@ class DirectoryStore(Store):
                 with _atomic_file_in(folder, os.path.basename(name), _TEMPORARY) as target:
                     _inherit_owner(target.fileno(), folder)
                     shutil.copyfileobj(file, target, CHUNK_BYTES)
+
+    def _create(self) -> None:
+        _make_folder(self.url)
 
     def _check_space(self, folder: int, size: int) -> None:
         """Raise OSError if an object would use the reserve. A volume may also hold a member that is not known."""

@@ -10,12 +10,12 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 
 from quorate.errors import CorruptError
+from quorate.ops.backup.ancestry.overlap import Conflict, Overlaps
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, load_histories, separated
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError, StoreError
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import Segment, Snapshot
-from quorate.ops.backup.overlap import Conflict, Overlaps
 from quorate.ops.backup.progress import no_progress
 from quorate.ops.backup.records import Horizon, head_name
 from quorate.ops.backup.replay import open_snapshot

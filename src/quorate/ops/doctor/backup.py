@@ -133,6 +133,9 @@ def continuous_backup(state: ClusterState) -> Found:
         advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
         yield WARNING, f"cannot read the backup archive: {archive.error}", advice
     yield from _identity_without_recipient(state)
+    if absent := [m.label for m in state.answering() if m.metrics and m.metrics.value(_METRIC["directory_missing"])]:
+        advice = "Mount its volume. If the archive is lost, create the directory, and the backups start again."
+        yield WARNING, f"the backup archive's directory does not exist for {', '.join(absent)}", advice
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
         yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
@@ -170,7 +173,7 @@ def _reported_problems(progress: Progress) -> Found:
     if progress.disagreements:
         yield WARNING, "the backup archive and the cluster have had different data, so one is corrupt", DISAGREEMENT
     if progress.shared:
-        advice = "Give each cluster its own --backup-url. `quorate backup list URL` shows the other one."
+        advice = "Give each cluster its own --backup-url. `quorate doctor --backup-url=URL` says what else to do."
         yield WARNING, "the backup archive is shared: another cluster writes to it, or tries to", advice
     if progress.problems > progress.disagreements + progress.shared:
         text = "the backup agent reports failing snapshots, failing retention or missing objects"

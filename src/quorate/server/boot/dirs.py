@@ -13,6 +13,9 @@ from quorate.interfaces import Disk, Log
 RESTORING: Final = "member.tmp"
 """The name of the `member` directory while a snapshot is being restored into it."""
 
+BACKUP_DIRECTORY: Final = "backup-directory-"
+"""The start of the files in `member` that record which archive directories its backup agent has used."""
+
 ORIGIN: Final = "restored-from"
 """The file in `member` that names the backup history from which the member was restored, if it was."""
 

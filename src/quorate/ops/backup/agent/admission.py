@@ -21,6 +21,8 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
     8. another cluster is writing to the history (see `is_own`, `_resumed_after`)           REFUSE
     9. the cluster has the history's data and one of its addresses                          CONTINUE
     10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
+
+Once the operator has chosen a side of a split history, only that side counts, without its refusals, and 9 is skipped.
 """
 
 from __future__ import annotations
@@ -195,7 +197,7 @@ class Admission:
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
         self._refuse_plaintext(latest(at_address(histories, position.address)))
         for each in histories:
-            if self._begun_us.get(each.name) not in (0, each.head.begun_us):
+            if self._begun_us.get(each.name) not in (0, each.head.begun_us) or each.is_decided:
                 self._refused.pop(each.name, None)
             self._begun_us[each.name] = each.head.begun_us
         applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history)
@@ -207,7 +209,7 @@ class Admission:
         seen = self._confirm(choice, applicant)
         self._refused.clear()
         steady_us = max(seen.steady_us, *[each.steady_us for each in histories])
-        if choice.has_data and seen.is_at(position.address):
+        if choice.has_data and seen.is_at(position.address) and not history.is_decided:
             assert history_cluster(history.name) == position.cluster_id, "a history has one cluster ID"
             assert not fits[history.name].objection, "a cluster continues only a history whose data it has"
             tip = replace(tip_of(history), steady_us=steady_us, begun_us=history.begun_us, addresses=position.addresses)

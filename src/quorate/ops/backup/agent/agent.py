@@ -26,16 +26,18 @@ from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedErr
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent import continuity
+from quorate.ops.backup.agent.directory import MemberDirectory, open_agent_store
 from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
+from quorate.ops.backup.agent.rivals import Rivals
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S, AgentSettings
 from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.start import Starter, Tip, prune_full_store
 from quorate.ops.backup.agent.upkeep import Upkeep
-from quorate.ops.backup.agent.waiting import wait_at_most
+from quorate.ops.backup.agent.waiting import reporting_delay, wait_at_most
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import BUMP_MIN, history_names
-from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError, ReplacedError
+from quorate.ops.backup.errors import AbsentError, ArchiveError, FullError, OverdueError, RefusedError, ReplacedError
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, snapshot_named
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Head
@@ -47,6 +49,7 @@ RECONNECT_S: Final = 0.2
 LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new leases
 STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
 FINAL_UPLOAD_S: Final = 5.0
+LAST_CHECK_S: Final = 1.0
 LOG_AGAIN_NS: Final = MINUTE
 PRUNE_AGAIN_S: Final = 60.0
 RECORDED: Final = ("take a snapshot", "delete expired objects")  # activities whose errors the head shows
@@ -74,7 +77,7 @@ class Agent:
         self._access = access
         self._settings = settings
         self._log = log
-        self._store = store or open_store(settings.url, settings.member_dir)
+        self._store = store or open_agent_store(settings)
         self._host = self._store.host
         self._standby = Standby(access, self._store, log) if settings.supervised else None
         self._writer: Writer | None = None
@@ -99,6 +102,7 @@ class Agent:
         """Return the current state."""
         head = self._last_seen().head
         snapshot = snapshot_named(head.snapshot)
+        is_missing = isinstance(self._store, MemberDirectory) and self._store.is_missing
         return AgentStatus(
             active=self._writer is not None and START not in self._failing,
             upload_s=(head.time_us if snapshot else head.gap_start_us) / SECOND_US,
@@ -107,8 +111,9 @@ class Agent:
             window_start_s=head.window_start_us / SECOND_US,
             verification_s=head.verified_us / SECOND_US,
             verification_failed=bool(head.verify_error),
-            problems=len(head.failing()) + len(head.damage) + head.disagreements + head.shared,
+            problems=len(head.failing()) + len(head.damage) + head.disagreements + head.shared + is_missing,
             shared=head.shared,
+            directory_missing=is_missing,
             encrypted=head.snapshot.endswith(ENCRYPTED) if snapshot else bool(head.recipients),
             disagreements=head.disagreements,
             gaps=self._gaps,
@@ -116,13 +121,21 @@ class Agent:
             error="; ".join(f"failed to {activity}: {text}" for activity, (text, _) in self._failing.items()),
         )
 
+    async def has_archived_member(self) -> bool:
+        """Return whether the archive has the revision of a member that is stopping. This needs no quorum."""
+        with suppress(*_RETRIED):
+            async with asyncio.timeout(LAST_CHECK_S), self._access.client() as client:
+                header = (await client.status()).header
+                if self._writer is None and self._standby is not None:
+                    await self._standby.read_tip(client, header.cluster_id)
+                head = self._last_seen().head
+                return bool(head.snapshot) and head.revision == header.revision
+        return False
+
     async def run(self) -> None:
         """Run until canceled. Unless the agent is supervised, raises ArchiveError or EtcdError if it cannot start."""
-        if not self._established:  # report an unusable store even if the cluster is down
-            await self._host.in_thread(history_names, self._store)
-        elif isinstance(self._store, DirectoryStore) and not await self._host.in_thread(os.path.isdir, self._store.url):
-            text = "the archive directory does not exist, and will be created; check that its volume is mounted"
-            self._log.warn(CALLER, text, path=self._store.url)
+        with reporting_delay(self._report, START, self._store.url):
+            await self._host.in_thread(self._check_store)
         while True:
             try:
                 if self._standby is not None:
@@ -133,6 +146,15 @@ class Agent:
             except _RETRIED as error:
                 await self._pause_after(error)
 
+    def _check_store(self) -> None:
+        if not self._established:  # report an unusable store even if the cluster is down
+            history_names(self._store)
+        elif isinstance(self._store, DirectoryStore) and not os.path.isdir(self._store.url):
+            with suppress(AbsentError):  # the main loop reports that
+                history_names(self._store)
+                text = "the archive directory does not exist, and will be created; check that its volume is mounted"
+                self._log.warn(CALLER, text, path=self._store.url)
+
     async def _pause_after(self, error: Exception) -> None:
         """Report a failure to start a writer, and wait before the next attempt."""
         if not self._settings.supervised and (isinstance(error, RefusedError) or self._is_fatal(error)):
@@ -141,8 +163,8 @@ class Agent:
         await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * self._host.uniform(0.5, 1))
 
     def _is_fatal(self, error: Exception) -> bool:
-        is_lasting = isinstance(error, ArchiveError | PermissionDeniedError) and not isinstance(error, ReplacedError)
-        return is_lasting and not self._established
+        is_lasting = isinstance(error, ArchiveError | PermissionDeniedError) and not self._established
+        return is_lasting and not isinstance(error, ReplacedError | OverdueError)
 
     def _report(self, activity: str, error: Exception | None) -> None:
         """Log the failure or the recovery of an activity, without repeating it every second."""
@@ -178,7 +200,8 @@ class Agent:
         return Tip(self._standby.history, self._standby.tip) if self._standby else Tip("", Head())
 
     async def _start_writer(self) -> Writer:
-        writer = await self._starter.start(self._last_seen(), self._writer)
+        with reporting_delay(self._report, START, self._store.url):
+            writer = await self._starter.start(self._last_seen(), self._writer)
         self._report(START, None)
         return writer
 
@@ -190,12 +213,13 @@ class Agent:
             self._is_full.clear()
 
     async def _write(self, writer: Writer) -> Writer | None:
-        """Feed a writer until the cluster no longer continues its history, or another agent takes over.
+        """Feed a writer until the cluster must leave its history, or another agent takes over.
 
         If the agent is admitted to another store meanwhile, return the writer for that one.
         """
         self._writer, successor = writer, None
         work = [self._upload(writer), self._follow(writer), self._prune_when_full(writer)]
+        work.append(Rivals(self._access, writer, self._log).wait_until_chosen())
         if self._standby is not None:
             work.append(self._standby.wait_for_relief(writer))
         try:
@@ -214,10 +238,11 @@ class Agent:
             upload = writer.upload() if self._settings.supervised else _upload_after_remount(writer)
             await asyncio.wait_for(upload, FINAL_UPLOAD_S)
         except _RETRIED as error:
-            text = str(error) or "timed out"
-            self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
-        else:
-            self._log.info(CALLER, "stopped backing up", revision=writer.head.revision)
+            if writer.has_changes:
+                text = str(error) or "timed out"
+                self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
+                return
+        self._log.info(CALLER, "stopped backing up", revision=writer.head.revision)
 
     async def _upload(self, writer: Writer) -> Writer:
         """Upload every second. Return the writer for another store, once the agent is admitted to it."""
@@ -234,7 +259,8 @@ class Agent:
 
     async def _upload_once(self, writer: Writer) -> Writer | None:
         try:
-            await writer.upload()
+            with reporting_delay(self._report, "upload", self._store.url):
+                await writer.upload()
         except (ArchiveError, OSError) as error:
             writer.is_failing = True
             self._report("upload", error)

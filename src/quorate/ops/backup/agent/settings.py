@@ -33,6 +33,8 @@ class AgentSettings:
     """Start a new history if the cluster does not continue one of the archive."""
     member_dir: str = ""
     """The `member` directory of the member that runs the agent. See `admission` for its file `restored-from`."""
+    restore_if_empty: bool = False
+    """That member would restore itself from the archive. See `directory`."""
     supervised: bool = False
     """The agent belongs to the member that it connects to. It never exits, and uploads only while that member is the
     leader or while no other agent does."""

@@ -97,7 +97,7 @@ async def _flush(agent: Agent) -> None:
                 await asyncio.sleep(FLUSH_POLL_S)
             while agent.lacks_auth:
                 await asyncio.sleep(FLUSH_POLL_S)
-    if (status := agent.status()).upload_s < now_s:
+    if (status := agent.status()).upload_s < now_s and not await agent.has_archived_member():
         text = "the member is stopping, and its last writes may not be archived"
         MemberLog().warn(CALLER, text, archived_revision=status.revision)
 

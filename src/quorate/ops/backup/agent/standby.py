@@ -16,8 +16,7 @@ from quorate.client.errors import EtcdError
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S
-from quorate.ops.backup.agent.upkeep import Report
-from quorate.ops.backup.agent.waiting import wait_at_most
+from quorate.ops.backup.agent.waiting import Report, reporting_delay, wait_at_most
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.errors import ArchiveError
@@ -27,6 +26,7 @@ from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
 
+READ: Final = "read the archive"
 RETRY_S: Final = 0.25  # while the member does not answer
 ARCHIVE_POLL_S: Final = 2 * TICK_S
 CALM_POLL_S: Final = 5 * TICK_S  # while another agent is uploading; stores charge as much for a listing as for a write
@@ -58,12 +58,13 @@ class Standby:
                 if cluster_id and self._host.monotonic() >= read_at_s:
                     read_at_s, before = self._host.monotonic() + ARCHIVE_POLL_S, self.tip
                     try:
-                        await self._host.in_thread(self._read_tip, cluster_id, await _address(client))
+                        with reporting_delay(report, READ, self._store.url):
+                            await self.read_tip(client, cluster_id)
                     except ArchiveError as error:
-                        report("read the archive", error)
+                        report(READ, error)
                         changed_s = self._host.monotonic()  # after an outage, the others need time too
                         continue
-                    report("read the archive", None)
+                    report(READ, None)
                     if self.tip.stopped and self.tip.writer != self._tried and can_serve:
                         self._tried = self.tip.writer
                         self._log.info(CALLER, "the uploading agent has stopped; taking over")
@@ -82,8 +83,11 @@ class Standby:
         await wait_at_most(timeout_s, self.leader_changed)
         self.leader_changed.clear()
 
-    def _read_tip(self, cluster_id: int, address: str) -> None:
+    async def read_tip(self, client: Client, cluster_id: int) -> None:
         """Update `tip`. While an agent is writing, that takes one short listing and one download."""
+        await self._host.in_thread(self._read_tip, cluster_id, await _address(client))
+
+    def _read_tip(self, cluster_id: int, address: str) -> None:
         later = read_heads_after(self._store, self.history, self.tip.steady_us) if self.tip.writer else []
         if running := [each for each in later if not each.stopped and each.is_at(address)]:
             self.tip = newest_head(running)
@@ -100,6 +104,7 @@ class Standby:
         Two followers that took over together must not both stand by. The one with the higher writer ID does so at the
         first change of the other's head, and the other one only after several changes.
         """
+        own = writer.head.writer
         seen: dict[str, Head] = {}
         changes: Counter[str] = Counter()
         async with self._access.client() as client:
@@ -111,14 +116,14 @@ class Standby:
                     continue
                 try:
                     since_us = writer.now().steady_us - OVERLAP_US
-                    heads = await self._host.in_thread(read_heads_after, self._store, writer.history, since_us)
+                    heads = await self._host.in_thread(read_heads_after, self._store, writer.history, since_us, own)
                 except ArchiveError:
                     continue  # the uploads report it
-                others = {head.writer: head for head in heads if head.writer != writer.head.writer}
+                others = {head.writer: head for head in heads}
                 for head in others.values():
                     changes[head.writer] += seen.get(head.writer, head) != head and head.snapshot != ""
-                    if changes[head.writer] >= (1 if head.writer < writer.head.writer else CHANGES_TO_YIELD):
-                        self.history, self.tip, self._tried = writer.history, head, writer.head.writer
+                    if changes[head.writer] >= (1 if head.writer < own else CHANGES_TO_YIELD):
+                        self.history, self.tip, self._tried = writer.history, head, own
                         self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
                         return
                 seen = others

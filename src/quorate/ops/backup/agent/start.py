@@ -126,7 +126,7 @@ class Starter:
             async with self._access.client() as client:
                 await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
                 names = await self._host.in_thread(history_names, self._store)
-                histories = [await self._host.in_thread(load_history, self._store, name) for name in names]
+                histories = [await self._host.in_thread(_load_chosen, self._store, name) for name in names]
                 tips = {each.name: await self._host.in_thread(tip_of, each) for each in histories}
                 position = await continuity.position_of(client)  # after the tips, because another agent may be writing
                 fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
@@ -158,6 +158,10 @@ class Starter:
                 raise ReplacedError(self._store.url, "the history of the other cluster is missing")
         elif tips.get(seen.history, Head()).revision < seen.head.revision and not self._has_waited():
             raise ReplacedError(self._store.url, f"revision {seen.head.revision} of {seen.history} is missing")
+
+
+def _load_chosen(store: Store, name: str) -> ArchiveHistory:
+    return load_history(store, name).chosen()
 
 
 def _emptied(last: Head) -> Head:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
@@ -18,6 +17,7 @@ from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
 from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.agent.survey import survey
+from quorate.ops.backup.agent.waiting import Report
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError
@@ -35,9 +35,6 @@ RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 300.0
 VERIFY_REST: Final = 20  # a new snapshot is verified at once, unless that takes more than 1/20 of the time
 HASH_TIMEOUT_S: Final = 600.0
-
-Report = Callable[[str, Exception | None], None]
-"""Called with an activity, and its error or None if it succeeded."""
 
 
 class Upkeep:
@@ -157,7 +154,7 @@ class Upkeep:
         if head.damage and found.acknowledged != self._acknowledged:
             self._verified, self._survey_at_s = "", 0.0
         head.disagreements, self._acknowledged = len(found.disagreements), found.acknowledged
-        head.shared = bool(found.conflicts)
+        head.shared = bool(found.conflicts) or writer.is_split
 
     async def _check_snapshot(self) -> None:
         """Ask for a new snapshot if the newest is gone. That is an error unless another agent's retention did it."""
@@ -224,6 +221,7 @@ class Upkeep:
             work_dir=writer.scratch.path,
             keep=head.keep,
             history=writer.history,
+            writer=head.writer,
             agent=settings.name,
             snapshot=snapshot,
             previous=head.compared,

@@ -1,9 +1,19 @@
-"""The wait of the agent's loops, which wake on an event or after an interval."""
+"""How the agent's loops wait, and how they report what does not return."""
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from quorate.ops.backup.errors import OverdueError
+
+OVERDUE_S: Final = 30
+
+Report = Callable[[str, Exception | None], None]
+"""Called with an activity, and its error or None if it succeeded."""
 
 
 async def wait_at_most(timeout_s: float, event: asyncio.Event) -> None:
@@ -11,3 +21,19 @@ async def wait_at_most(timeout_s: float, event: asyncio.Event) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             await event.wait()
+
+
+@contextmanager
+def reporting_delay(report: Report, activity: str, url: str) -> Iterator[None]:
+    """Report an activity for as long as it is overdue. It goes on, because a call to a hung mount cannot be ended."""
+
+    def overdue(waited_s: int) -> None:
+        timers.append(loop.call_later(OVERDUE_S, overdue, waited_s + OVERDUE_S))
+        report(activity, OverdueError(f"it has taken {waited_s} s so far; check that {url} responds"))
+
+    loop = asyncio.get_running_loop()
+    timers = deque([loop.call_later(OVERDUE_S, overdue, OVERDUE_S)], 1)
+    try:
+        yield
+    finally:
+        timers[0].cancel()

@@ -87,6 +87,7 @@ class Writer:
         )
         self.written = Head()  # the head as it is in the store
         self.is_failing = False  # the last upload has failed
+        self.is_split = False  # see `rivals`
         self.recent: deque[str] = deque(maxlen=RECENT_MAX)  # the segments that a listing may still lack
         self.kept: list[str] = []  # the snapshots that should exist
         self.auth = ""  # like `head.auth`, as last polled
@@ -202,6 +203,11 @@ class Writer:
         self._sealed.append(_Batch(revision + 1, revision, change_hash, after_gap=True))
         self._open = _Batch(revision + 1, revision, change_hash)
         self.due.set()
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether something was added that is not uploaded yet."""
+        return bool(self._sealed or self._open.frames)
 
     @property
     def has_gap(self) -> bool:

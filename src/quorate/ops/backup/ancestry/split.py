@@ -1,6 +1,6 @@
 """The sides of a split: two clusters that have continued one history with different data, as after a copy of a volume.
 
-An agent that notices a split records the two writers (see `agent.rivals`). The names in each writer's first head show
+An agent that notices a split records the two writers (see `agent.rivals`). The names in each writer's heads show
 where it began, and so which writers belong to which side. What both sides began from belongs to both.
 """
 
@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from quorate.ops.backup.ancestry.lineage import Lineage
 from quorate.ops.backup.journal import newest_head
-from quorate.ops.backup.lineage import Lineage
-from quorate.ops.backup.objects import FOREVER, objects_named
+from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named
 from quorate.ops.backup.records import Head
 
 
@@ -18,31 +18,32 @@ def sides_of(heads: Sequence[Head], splits: Collection[tuple[str, str]]) -> list
     """Return the sides, oldest first. `splits` are the pairs of writers that had different data."""
     lost = {writer for pair in splits for writer in pair} - {each.writer for each in heads}
     heads = [*sorted(heads, key=lambda each: each.steady_us), *[Head(writer) for writer in sorted(lost)]]
-    first = {each.writer: each for each in reversed(heads)}
-    pasts = {writer: _past(writer, first) for writer in first}
+    named: dict[str, list[Snapshot | Segment]] = {}  # for each writer, oldest first: the objects of others
+    for head in heads:
+        items = objects_named([head.segment, head.snapshot])
+        named.setdefault(head.writer, []).extend(each for each in items if each.writer != head.writer)
+    pasts = {writer: _past(writer, named) for writer in named}
 
     def common(writer: str, other: str) -> int:
         """Return the revision up to which two writers have the same past."""
         return max(min(revision, pasts[other].get(each, -1)) for each, revision in pasts[writer].items())
 
     sides: list[Lineage] = []
-    for writer in dict.fromkeys(each.writer for each in heads):
+    for writer in named:
         forks = [common(*pair) for pair in splits if writer in pair]
         if forks and all(writer not in each.writers for each in sides):
-            writers = {each for each in first if common(writer, each) > max(forks)}
+            writers = {each for each in named if common(writer, each) > max(forks)}
             own = [each for each in heads if each.writer in writers]
-            named = objects_named(name for each in writers for name in (first[each].segment, first[each].snapshot))
-            inherited = [each for each in named if each.writer not in writers]
+            inherited = [item for each in writers for item in named[each] if item.writer not in writers]
             sides.append(Lineage(own, writers, newest_head(own), inherited))
     return sides
 
 
-def _past(writer: str, first: dict[str, Head]) -> dict[str, int]:
+def _past(writer: str, named: dict[str, list[Snapshot | Segment]]) -> dict[str, int]:
     """Return the writers that a writer descends from, each with the last revision that it has inherited."""
     past, pending = {writer: FOREVER}, [writer]
     while pending:
-        head = first.get(pending.pop(), Head())
-        for item in objects_named([head.segment, head.snapshot]):
+        for item in named.get(pending.pop(), []):
             if item.revision > past.get(item.writer, -1):
                 past[item.writer] = item.revision
                 pending.append(item.writer)

@@ -1,0 +1,85 @@
+"""Notices another writer of the same history whose cluster has different data, and records that as a split.
+
+Admission cannot tell a copy from its original while both have the same data and addresses. Once one has a write that
+the other lacks, the other's agent finds a head that its own cluster does not continue. Agents of one cluster never
+find one, because the cluster is read after the heads, and has all that any of them has archived.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from quorate.client.errors import EtcdError
+from quorate.interfaces import Log
+from quorate.ops.backup import journal
+from quorate.ops.backup.agent import continuity
+from quorate.ops.backup.agent.settings import CALLER, TICK_S
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.catalog import load_history
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.records import Head, RaftMark, Split
+from quorate.ops.probe.access import Access
+
+ALONE_S: Final = 10 * TICK_S  # the time between two checks
+BESIDE_S: Final = 3 * TICK_S  # the same while another writer is running
+
+
+class Rivals:
+    """The other writers of one writer's history."""
+
+    def __init__(self, access: Access, writer: Writer, log: Log) -> None:
+        self._access = access
+        self._writer = writer
+        self._log = log
+        self._others: list[Head] = []
+        self._compared: dict[str, int] = {}  # by writer, the last revision that was the cluster's too
+
+    async def wait_until_chosen(self) -> None:
+        """Check regularly. Return when the history is split, and the operator has chosen this writer's side."""
+        while not await self.check():
+            await asyncio.sleep(ALONE_S if all(each.stopped for each in self._others) else BESIDE_S)
+
+    async def check(self) -> bool:
+        """Check once, and return whether this side is chosen. The uploads and the watch report any error."""
+        writer, in_thread = self._writer, self._writer.host.in_thread
+        store, own = writer.store, writer.head.writer
+        with suppress(ArchiveError, EtcdError, TimeoutError):
+            since_us = writer.now().steady_us - journal.OVERLAP_US
+            self._others = await in_thread(journal.read_heads_after, store, writer.history, since_us, own)
+            splits = await in_thread(journal.read_splits, store, writer.history)
+            for head in self._others:
+                if (pair := (min(own, head.writer), max(own, head.writer))) not in splits and await self._differs(head):
+                    record = Split(writer.revision, writer.now().wall_us, writer.settings.name)
+                    await in_thread(journal.write_split, store, writer.history, pair, record)
+                    splits.append(pair)
+            return bool(splits) and await self._report()
+        return False
+
+    async def _differs(self, head: Head) -> bool:
+        """Return whether the cluster has this writer's changes, and lacks those of a head."""
+        if self._compared.get(head.writer) == head.revision:
+            return False
+        history, tips = self._writer.history, (head, self._writer.tip())
+        async with self._access.client() as client:
+            position = await continuity.position_of(client)
+            other, own = (replace(each, raft=RaftMark()) for each in tips)  # members can be in different terms
+            if await continuity.divergence(client, position, history, other):
+                return not await continuity.divergence(client, position, history, own)
+        self._compared[head.writer] = head.revision
+        return False
+
+    async def _report(self) -> bool:
+        writer = self._writer
+        history = await writer.host.in_thread(load_history, writer.store, writer.history)
+        side = history.written_by(writer.head.writer)
+        if side.is_lineage and side.lineages[0].is_chosen:
+            self._log.info(CALLER, "this cluster's side of the split was chosen", side=side.label)
+            return True
+        if not writer.is_split:
+            text = f"{history.mixture}, so a restore needs --history; {history.choice_advice}"
+            self._log.error(CALLER, text, side_of_this_cluster=side.label)
+        writer.is_split = writer.head.shared = True
+        return False
