@@ -6,6 +6,7 @@ The model test of the archive covers the decisions. These tests cover what real 
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -78,6 +79,39 @@ def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
         succeeds("restore", tmp_path, "--history=3", *member_flags(clone))
         assert keys_of(clone.start()) == ["common", "later", "original"]
         wait_archived(clone, put(clone, "moved"))
+
+
+def test_cold_copy_at_the_same_address_is_a_split_until_the_operator_chooses(tmp_path):
+    with backed_up(tmp_path) as original, backed_up(tmp_path) as copy:
+        copy.flags.append(f"--advertise-client-urls=http://{original.endpoint}")
+        wait_archived(original.start(), revision := put(original, "common"))
+        original.stop()
+        term = load_histories(open_archive(tmp_path).store)[0].head.raft.term
+        shutil.copytree(original.data_dir, copy.data_dir, dirs_exist_ok=True)
+        wait_archived(original.start(), revision)
+        until(lambda: load_histories(open_archive(tmp_path).store)[0].head.raft.term > term)
+        wait_archived(copy.start(), revision)
+        wait_archived(copy, put(copy, "copy"))
+        for member in (original, copy):
+            until(lambda member=member: member.metric("quorate_backup_shared"), 60, member.log_tail)
+        own, other = (re.search(r'"side-of-this-cluster":"(.*?)"', each.log())[1] for each in (original, copy))
+        copy.stop()
+        error = fails("restore", tmp_path, "--output", tmp_path / "out.db")
+        assert all(f"`quorate restore {tmp_path} --history={each}`" in error for each in (own, other))
+        assert own in fails("backup", "acknowledge", tmp_path)
+        shutil.rmtree(copy.data_dir)
+        assert "is split" in refusal(copy)
+
+        succeeds("backup", "acknowledge", tmp_path, f"--history={own}")
+        until(lambda: original.log().count("uploaded a full snapshot") == 2, 60, original.log_tail)
+        wait_archived(original, put(original, "original"))
+        assert (histories(tmp_path), original.metric("quorate_backup_problems")) == (["0001", "0002"], 0)
+    for flags, keys in [((), {b"common", b"original"}), ((f"--history={other}",), {b"common", b"copy"})]:
+        (tmp_path / "out.db").unlink(missing_ok=True)
+        succeeds("restore", tmp_path, "--output", tmp_path / "out.db", *flags)
+        assert content_of_file(tmp_path / "out.db").keys.keys() == keys
+    succeeds("backup", "verify", tmp_path)
+    succeeds("backup", "prune", tmp_path)
 
 
 @pytest.mark.parametrize("encrypted", [False, True])

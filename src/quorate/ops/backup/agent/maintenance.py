@@ -113,6 +113,8 @@ def run_job(job: Job, store: Store | None = None) -> Outcome:
         return replace(outcome, error=str(scratch.failure(error)))
     except (ArchiveError, CorruptError) as error:
         return replace(outcome, error=str(error), damaged=not isinstance(error, StoreError))
+    if history.is_split:  # nothing is pruned, and `rivals` reports why
+        return outcome
     try:
         if job.survey:
             gaps = [each for each in history.gaps(history.windows()) if each.first <= job.revision]  # listed by now

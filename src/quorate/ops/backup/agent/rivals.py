@@ -35,6 +35,7 @@ class Rivals:
         self._writer = writer
         self._log = log
         self._others: list[Head] = []
+        self._was_whole = False  # the history had no split, so only another writer can have recorded one since
         self._compared: dict[str, int] = {}  # by writer, the last revision that was the cluster's too
 
     async def wait_until_chosen(self) -> None:
@@ -49,12 +50,15 @@ class Rivals:
         with suppress(ArchiveError, EtcdError, TimeoutError):
             since_us = writer.now().steady_us - journal.OVERLAP_US
             self._others = await in_thread(journal.read_heads_after, store, writer.history, since_us, own)
+            if self._was_whole and not self._others:
+                return False
             splits = await in_thread(journal.read_splits, store, writer.history)
             for head in self._others:
                 if (pair := (min(own, head.writer), max(own, head.writer))) not in splits and await self._differs(head):
                     record = Split(writer.revision, writer.now().wall_us, writer.settings.name)
                     await in_thread(journal.write_split, store, writer.history, pair, record)
                     splits.append(pair)
+            self._was_whole = not splits
             return bool(splits) and await self._report()
         return False
 
