@@ -106,11 +106,6 @@ class Uploader:
         self.now_us += SECOND_US
 
 
-@pytest.fixture(autouse=True)
-def _one_partition(monkeypatch):
-    monkeypatch.setattr(database, "PARTITIONS", 1)
-
-
 def restored(store, revision=0, **target):
     archive = Archive(store)
     with state_at(archive, locate(archive, load_histories(store), Target(revision, **target))) as state:

@@ -11,6 +11,7 @@ import marshal
 import mmap
 import os
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import compress
 from typing import IO, Final
@@ -123,14 +124,14 @@ def live_records(batches: Iterable[Batch], revision: int, scratch: Scratch) -> b
     end, count = revision_key(revision + 1, 0), 0
     latest: dict[bytes, int] = {}  # the position of each key's last record; -1 for a tombstone
     spool = Spool(scratch)
-    places: list[list[tuple[int, int]]] = [[] for _ in range(PARTITIONS)]
+    places: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)  # by partition
 
     def spill() -> None:
-        parts: list[dict[bytes, int]] = [{} for _ in places]
+        parts: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         for key, position in latest.items():
             parts[hash(key) % PARTITIONS][key] = position
-        for part, known in zip(parts, places, strict=True):
-            known.append(spool.add(part))
+        for number, part in parts.items():
+            places[number].append(spool.add(part))
         latest.clear()
 
     try:
@@ -145,7 +146,7 @@ def live_records(batches: Iterable[Batch], revision: int, scratch: Scratch) -> b
                 spill()
         spill()
         live = bytearray(count + 1)  # the extra byte takes the tombstones
-        for known in places:
+        for known in places.values():
             for place in known:
                 latest.update(marshal.loads(spool.read(place)))
             for position in latest.values():
