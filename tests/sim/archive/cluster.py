@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import copy
-from contextlib import nullcontext
 from types import SimpleNamespace
 
 import google_crc32c
 
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key
-from quorate.ops.backup.agent.continuity import Position, change_hash_of
 from quorate.ops.backup.database import write_snapshot
 from quorate.proto import rpc_pb2 as pb
 from quorate.storage import schema
@@ -20,21 +18,21 @@ _LAYOUT = SimpleNamespace(pages=Pages("model", memoryview(bytes(2048)), 1024, 2)
 
 
 class Cluster:
-    """Also stands for the agent's `Access`, client and observer."""
-
     def __init__(self, cluster_id, history_id, now_us, revision=1, state=None):
         self.cluster_id = cluster_id
         self.history_id = history_id
         self.revision = self.compacted = revision
         self.term, self.index = 2, 5
-        self.address = ""
-        self.auth = "1"
+        self.address = ""  # of member 1
+        self.other_addresses = []  # of the members from 2 on
+        self.leader = 1
+        self.auth_revision, self.auth_enabled = 1, False
         self.flipped = {}  # what the disk returns for a record
         self.states = {revision: state or {}}  # for each key, its revision and its record
         self.times_us = {revision: now_us}
         self.events = {}
         self.member_dir = ""
-        self.channel = self
+        self.watches = []  # an event for each, which a write sets
 
     def write(self, rng, now_us, key=b""):
         revision, key = self.revision + 1, key or rng.choice([b"a", b"b", b"c"])
@@ -45,6 +43,11 @@ class Cluster:
         self.states[revision] = {**self.states[self.revision], key: (revision, record)}
         self.times_us[revision] = now_us
         self.revision, self.index = revision, self.index + 1
+        for each in self.watches:
+            each.set()
+
+    def change_users(self, enabled):
+        self.auth_revision, self.auth_enabled, self.index = self.auth_revision + 1, enabled, self.index + 1
 
     def records(self, revision):
         return [record for _, record in sorted(self.states[revision].values())]
@@ -53,7 +56,7 @@ class Cluster:
         """Return a cluster that was started on a copy of the disks, and has elected its own leader."""
         other = copy.copy(self)
         other.states, other.times_us, other.events = dict(self.states), dict(self.times_us), dict(self.events)
-        other.channel, other.term = other, self.term + 1
+        other.watches, other.term = [], self.term + 1
         return other
 
     def recover(self, now_us):
@@ -78,31 +81,7 @@ class Cluster:
         meta = [schema.FINISHED_COMPACT_REV], [revision_key(self.revision, 0)]
         write_snapshot(file, _LAYOUT, [(schema.KEY, [self._stored(self.revision)]), (schema.META, [meta])])
 
-    async def position_of(self):
-        return Position(
-            self.cluster_id, self.revision, self.term, self.index, self.history_id, self.address, [self.address]
-        )
-
-    async def is_compacted(self, revision):
-        return self.compacted > revision
-
-    async def read_change_hash(self, history, revision):
-        return change_hash_of(history, self.events[revision]) if revision > self.compacted else ""
-
-    def client(self):
-        return nullcontext(self)
-
-    async def hash_kv(self, revision, **_):
+    def hash_kv(self, revision):
+        """Return the hash of a revision after a compaction at that revision."""
         content = b"".join(key + record for key, record in zip(*self._stored(revision), strict=True))
-        return SimpleNamespace(hash=google_crc32c.value(b"key" + content), compact_revision=revision)
-
-    async def check_auth(self):
-        return self.auth
-
-    async def _ignore(self, *args, **kwargs):
-        return ""
-
-    status = link = range = _ignore
-
-    def resync(self):
-        pass
+        return google_crc32c.value(b"key" + content)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from quorate.ops.backup.store import Store
 
+HANG_POLL_S = 0.25
 
-class Mount(Store):
-    url = "memory"
+
+class Mount:
+    """What the path leads to, on all machines."""
 
     def __init__(self, store):
         self.page_size = store.page_size
@@ -18,23 +22,43 @@ class Mount(Store):
         self._next, self._operations_left = store, after
         self.store = self.store if after else store
 
-    def _current(self):
+    def current(self):
+        """Return the store for one operation."""
         if self._operations_left <= 0:
             self.store = self._next
         self._operations_left -= 1
         return self.store
 
+
+class View(Store):
+    """The path on one machine."""
+
+    url = "memory"
+
+    def __init__(self, world, machine):
+        self.host, self.page_size = machine, world.mount.page_size
+        self.hangs = False  # operations block until this is false again; only for a `ThreadedMachine`
+        self.requests = Counter()
+        self._world = world
+
+    def _reach(self, request):
+        self.requests[request] += 1
+        while self.hangs:
+            self.host.sleep(HANG_POLL_S)
+        self._world.requester = self.host
+        return self._world.mount.current()
+
     def put(self, name, file):
-        self._current().put(name, file)
+        self._reach("put").put(name, file)
 
     def read(self, name):
-        return self._current().read(name)
+        return self._reach("read").read(name)
 
     def entries(self, folder, after=""):
-        return self._current().entries(folder, after)
+        return self._reach("list").entries(folder, after)
 
     def folders(self):
-        return self._current().folders()
+        return self._reach("list").folders()
 
     def delete(self, names):
-        self._current().delete(names)
+        self._reach("delete").delete(names)

@@ -12,7 +12,6 @@ from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.succession import origin_text
 from quorate.server.boot.dirs import ORIGIN
 from tests.sim.archive import format1
-from tests.sim.archive.agent import virtualized
 from tests.sim.archive.checks import Check
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, POLICIES, SECOND, YEAR, is_data, revisions_in
 from tests.sim.archive.store_steps import STORE_FAULTS
@@ -26,7 +25,8 @@ def play(seed, only=()):
 
     `only` names the kinds of faults. By default, the seed chooses them.
     """
-    with tempfile.TemporaryDirectory(prefix="quorate-archive-") as folder, virtualized(world := World(seed, folder)):
+    with tempfile.TemporaryDirectory(prefix="quorate-archive-") as folder:
+        world = World(seed, folder)
         try:
             _year(world, [{each.__name__: each for each in FAULTS}[name] for name in only])
         except Exception as error:
@@ -411,7 +411,7 @@ def new_users(world):
     world.wait(6 * MINUTE)
     for number in range(4):
         before = world.process.writer.head.snapshot
-        world.cluster.auth = world.cluster.auth.removesuffix(" enabled") + ("1 enabled" if number >= 2 else "1")
+        world.cluster.change_users(enabled=number >= 2)
         world.wait(SECOND)
         is_taken = "-auth-" in world.process.writer.head.snapshot != before
         assert is_taken == (number in (0, 2)), f"change {number} of the users got {'a' if is_taken else 'no'} snapshot"
@@ -419,7 +419,8 @@ def new_users(world):
             _stop(world)
             _start(world, skewed=0)
     world.wait(5 * MINUTE)
-    assert world.process.writer.head.auth == world.cluster.auth, "no snapshot has the last change of the users"
+    auth = f"{world.cluster.auth_revision} enabled"
+    assert world.process.writer.head.auth == auth, "no snapshot has the last change of the users"
 
 
 def rollback(world):
@@ -483,10 +484,9 @@ def manual_prune(world):
     """Run `quorate backup prune`, maybe on a machine with a wrong clock."""
     machine = world.new_machine()
     machine.error_us = world.rng.choice([0, 0, 2 * YEAR, -2 * YEAR])
-    with world.running_on(machine):
-        histories = load_histories(world.store)
-        for each in histories:
-            retention.prune(world.archive, each, parse_policy(str(world.terms)), retention.archive_time(histories))
+    histories = load_histories(machine.store)
+    for each in histories:
+        retention.prune(world.archive, each, parse_policy(str(world.terms)), retention.archive_time(histories))
 
 
 FAULTS = [

@@ -201,7 +201,7 @@ def late_listing(world):
     _settle(world)
     before, failures = world.store.objects.copy(), world.process.agent.status().errors
     world.store.lag_s = lambda: world.rng.uniform(1, 30)
-    world.cluster.auth = f"1{world.cluster.auth}"  # a snapshot is due
+    world.cluster.change_users(world.cluster.auth_enabled)  # a snapshot is due
     for _ in range(3):
         world.write()
         world.tick(verify=True)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from contextlib import contextmanager
-from dataclasses import dataclass
 
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.archive import Archive
@@ -14,29 +12,23 @@ from quorate.ops.backup.scratch import Scratch
 from tests.sim.archive.agent import Process
 from tests.sim.archive.cluster import Cluster
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, NEVER, POLICIES, SECOND, TOLERANCE, YEAR, Ledger, Terms, is_data
+from tests.sim.archive.machine import Machine
 from tests.sim.archive.mount import Mount
 from tests.support.fakes.store import MemoryStore
 
 
-@dataclass
-class Machine:
-    booted_us: int
-    error_us: int = 0  # how far the wall clock is ahead
-    corrected_us: int = NEVER  # when it will be set right
-
-
 class World:
-    """Also stands for the modules `time` and `secrets`."""
+    machine_type, process_type = Machine, Process
 
     def __init__(self, seed, folder):
         self.rng = rng = random.Random(seed)
-        self._tokens = random.Random(seed)
+        self.noise = random.Random(seed)  # for names and for the agents, so that they do not change the steps
         self.folder = folder
         self.now_us = 1_800_000_000 * SECOND + rng.randrange(4 * YEAR)
         self.end_us = self.now_us + YEAR
         self.log = []
         self.reached = Counter()
-        self.store = self.new_store()
+        self.store = MemoryStore(self._now_s)
         self.store.page_size = rng.choice([0, 3, 1000])
         self.store.locked_s = rng.choice([0, 0, 0, 86400, 20 * 86400])
         self.store.on_put = self._stored
@@ -46,7 +38,8 @@ class World:
         self.has_history_ids = rng.random() < 0.5  # upstream etcd has none
         self.addresses = []  # all that any cluster has had
         self.cluster = self.new_cluster(address=self.new_address())  # the one that clients use
-        self.machine = self.new_machine()  # the one that is running code
+        self.store.host = self.new_machine()  # the operator's, which has the right time
+        self.requester = self.store.host  # the machine that has last used a store
         self.processes = []
         self.ledgers = {}
         self.snapshots_fail = False
@@ -57,35 +50,15 @@ class World:
         self.unnoticeable = []  # of these, the clocks that were behind, but went back by less than a downtime
         self.troubled_us = 0  # for how much more of an agent's running time doctor may have findings
 
-    def time_ns(self):
-        self.now_us += 1
-        return (self.now_us + self.machine.error_us) * 1000
-
-    def time(self):
-        return self.time_ns() / 1e9
-
-    def monotonic_ns(self):
-        return (self.now_us - self.machine.booted_us) * 1000
-
-    def monotonic(self):
-        return self.monotonic_ns() / 1e9
+    def _now_s(self):
+        return self.now_us / SECOND
 
     def sleep(self, seconds):
+        """Let the agents go on while some code blocks."""
         self.now_us += int(seconds * SECOND)
         for each in self.processes:
             if each.writer:
                 each.tick()
-
-    def token_hex(self, size):
-        return self._tokens.randbytes(size).hex()
-
-    @contextmanager
-    def running_on(self, machine):
-        previous, self.machine = self.machine, machine
-        try:
-            yield
-        finally:
-            self.machine = previous
 
     def note(self, text):
         self.log.append((self.now_us, text))
@@ -101,7 +74,9 @@ class World:
         return "\n".join(f"  {json_time(time_us)} {text}" for time_us, text in self.log)
 
     def new_store(self):
-        return MemoryStore(lambda: self.now_us / SECOND)
+        store = MemoryStore(self._now_s)
+        store.host = self.store.host
+        return store
 
     def lose(self, ledger, name):
         before = ledger.restorable(self.store)
@@ -113,10 +88,10 @@ class World:
         ledger.lost_us = self.now_us
 
     def new_machine(self):
-        return Machine(self.now_us - self.rng.randrange(YEAR))
+        return self.machine_type(self, self.now_us - self.rng.randrange(YEAR))
 
     def new_address(self):
-        self.addresses.append(f"http://{self.token_hex(3)}:2380 http://etcd:2379")
+        self.addresses.append(f"http://{self.noise.randbytes(3).hex()}:2380 http://etcd:2379")
         return self.addresses[-1]
 
     def new_cluster(self, cluster_id=0, revision=1, state=None, address=""):
@@ -136,29 +111,28 @@ class World:
         """The ledger of the cluster that clients use, or None."""
         return next((each for each in reversed(self.ledgers.values()) if each.cluster is self.cluster), None)
 
-    def start(self, cluster=None, machine=None, **flags):
+    def start(self, cluster=None, machine=None, member=1, **flags):
         cluster = cluster or self.cluster
         self.note(
             f"an agent starts for {cluster.cluster_id:x} at {cluster.address}, revision {cluster.revision} {flags}"
         )
-        flags |= {"work_dir": self.folder, "member_dir": cluster.member_dir, "name": "agent", "supervised": True}
+        flags = {"work_dir": self.folder, "member_dir": cluster.member_dir, "name": "agent", "supervised": True} | flags
         settings = AgentSettings("memory", snapshot_interval_s=self.terms.interval_us / SECOND, **flags)
-        process = Process(self, cluster, machine or self.new_machine(), settings)
+        process = self.process_type(self, cluster, machine or self.new_machine(), settings, member)
         self.processes.append(process)
         process.tick()
         return process
 
     def stop(self, process, crash=False):
         self.note(f"the agent of cluster {process.cluster.cluster_id:x} {'crashes' if crash else 'stops'}")
-        if not crash:
-            process.stop()
+        writer = process.writer
+        process.stop(crash)
         self.processes.remove(process)
         self._end_wrong_clock(process.machine)
-        if process.writer and process.writer.history in self.ledgers:
-            self.ledgers[process.writer.history].is_watched = False
+        if writer and writer.history in self.ledgers:
+            self.ledgers[writer.history].is_watched = False
 
-    def admitted(self, process):
-        name = process.writer.history
+    def admitted(self, process, name):
         if not process.is_admitted:  # other stores have no ledgers
             return
         ledger = self.ledgers[name] = self.ledgers.pop(name, None) or Ledger(name, process.cluster)
@@ -218,6 +192,6 @@ class World:
         history, folder = name.split("/")[:2]
         if folder == "snapshots":
             self.note(f"uploaded {name}")
-        is_stray = any(each.machine is self.machine and not each.is_admitted for each in self.processes)
+        is_stray = any(each.machine is self.requester and not each.is_admitted for each in self.processes)
         if history in self.ledgers and not is_stray:
-            self.ledgers[history].stored(name, self.now_us, self.machine.error_us)
+            self.ledgers[history].stored(name, self.now_us, self.requester.error_us)

@@ -26,6 +26,7 @@ class MemoryStore(Store):
     def copy(self):
         """Return a store with the same objects, and no faults."""
         other = MemoryStore(self._clock_s)
+        other.host = self.host
         for name, content in self.objects.items():
             other.add(name, content)
         return other
