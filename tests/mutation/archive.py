@@ -72,6 +72,18 @@ ARCHIVE: Final = (
         ),
     ),
     Fault(
+        "copy-continues-snapshot",
+        "A restore applies a copy's changes to a later snapshot of the original.",
+        ArchiveSeeds(1, "--only cold_copy"),
+        (Edit("ops/backup/ancestry/descent.py", "if item.revision >= self._snapshot.revision:", "if True:"),),
+    ),
+    Fault(
+        "split-unnoticed",
+        "Agents do not record that another writer has different data, so a restore gives the side that is ahead.",
+        ArchiveSeeds(1, "--only cold_copy"),
+        (Edit("ops/backup/agent/rivals.py", "not in splits and await self._differs(head)", "is None"),),
+    ),
+    Fault(
         "remount-unnoticed",
         "Uploads to the bare mount point count as done.",
         ArchiveSeeds(1, "--only short_absence"),

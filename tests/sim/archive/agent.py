@@ -8,6 +8,7 @@ from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.observer import Observer
+from quorate.ops.backup.agent.rivals import Rivals
 from quorate.ops.backup.agent.settings import START
 from quorate.ops.backup.agent.start import prune_full_store
 from quorate.ops.backup.agent.upkeep import Upkeep
@@ -25,7 +26,7 @@ class Process:
         self.machine = machine
         self.client = FakeClient(world, cluster, member)
         self.agent = Agent(self.client, settings, NullLog(), machine.store)
-        self.writer = self.upkeep = self._feed = self._observer = None
+        self.writer = self.upkeep = self._feed = self._observer = self._rivals = None
         self.is_admitted = False  # to `world.store`, and not to one in its place
         self.refusal = ""
 
@@ -54,6 +55,17 @@ class Process:
             if verify:
                 await self._verify()
             await self._upload()
+            if verify or len(self.world.processes) > 1:
+                await self._check_rivals()
+
+    async def _check_rivals(self):
+        now_us = self.world.now_us
+        is_chosen = await self._rivals.check()
+        self.world.now_us = now_us  # see `_poll`
+        if is_chosen:
+            await self.agent._stop(self.writer)
+            self.world.ledgers[self.writer.history].is_watched = False
+            self.writer = self.agent._writer = None
 
     async def _attempt(self, activity, work, reports_success=True):
         try:
@@ -82,6 +94,7 @@ class Process:
         self.is_admitted = writer.store.anchor in self.world.store.objects
         self.world.admitted(self, writer.history)
         self.upkeep = Upkeep(self.client, writer, NullLog(), self.agent._report)
+        self._rivals = Rivals(self.client, writer, NullLog())
         self._feed = await self.agent._resume(self.client, writer)
         assert self._feed, "an admitted cluster cannot resume"
         self._observer = Observer(self.client, self.client, writer)

@@ -32,6 +32,7 @@ class Cluster:
         self.times_us = {revision: now_us}
         self.events = {}
         self.member_dir = ""
+        self.is_twin = False  # it writes to the history of its original, and has no ledger
         self.watches = []  # an event for each, which a write sets
 
     def write(self, rng, now_us, key=b""):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 import tempfile
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from quorate.server.boot.dirs import ORIGIN
 from tests.sim.archive import format1
 from tests.sim.archive.checks import Check
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, POLICIES, SECOND, YEAR, is_data, revisions_in
+from tests.sim.archive.split_steps import cold_copy
 from tests.sim.archive.store_steps import STORE_FAULTS
 from tests.sim.archive.world import World
 
@@ -28,7 +30,7 @@ def play(seed, only=()):
     with tempfile.TemporaryDirectory(prefix="quorate-archive-") as folder:
         world = World(seed, folder)
         try:
-            _year(world, [{each.__name__: each for each in FAULTS}[name] for name in only])
+            _year(world, [{each.__name__: each for each in [*FAULTS, cold_copy]}[name] for name in only])
         except Exception as error:
             raise AssertionError(f"seed {seed} FAILED: {error}\n{world.story()}") from error
     return world.reached
@@ -45,7 +47,10 @@ def _year(world, faults):
     _check(world)  # format 1 has no list of its snapshots, so a loss shows only after the first retention run
     # A seed that has only some kinds of faults combines them more often.
     steps = faults or [quiet, quiet, busy, busy, *rng.sample(FAULTS, rng.randint(3, 8))]
-    for step in rng.choices(steps, k=STEPS_PER_YEAR):
+    # A split has its own generator and comes late, so that the recorded seeds keep their steps.
+    late = random.Random(world.now_us)
+    split = [cold_copy, *late.choices(steps, k=3)] if late.random() < 0.3 and not faults else []
+    for step in [*rng.choices(steps, k=STEPS_PER_YEAR), *split]:
         world.note(f"STEP {step.__name__}")
         world.reached[step.__name__] += 1
         step(world)
@@ -486,7 +491,8 @@ def manual_prune(world):
     machine.error_us = world.rng.choice([0, 0, 2 * YEAR, -2 * YEAR])
     histories = load_histories(machine.store)
     for each in histories:
-        retention.prune(world.archive, each, parse_policy(str(world.terms)), retention.archive_time(histories))
+        if not each.is_decided:
+            retention.prune(world.archive, each, parse_policy(str(world.terms)), retention.archive_time(histories))
 
 
 FAULTS = [

@@ -13,7 +13,7 @@ from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import HOUR, MINUTE, SECOND, is_data
 
 
-def _restore(world, store, revision, history):
+def restored_records(world, store, revision, history):
     """Return the records of a revision, or None if the restore refuses."""
     archive = Archive(store, scratch=world.archive.scratch)
     with suppress(ArchiveError):
@@ -22,16 +22,18 @@ def _restore(world, store, revision, history):
             return [world.accepted.get(each, each) for each in state.key_values()]
 
 
-def _expect_no_mixture(world, store, history, clusters):
+def expect_no_mixture(world, store, history, clusters):
     """A restore gives what one of the clusters had at that revision, or refuses."""
     for revision in {each for cluster in clusters for each in list(cluster.states)[-3:]}:
         states = [each.records(revision) for each in clusters if revision in each.states]
-        assert _restore(world, store, revision, history) in [None, *states], f"revision {revision} is a mixture"
+        assert restored_records(world, store, revision, history) in [None, *states], f"revision {revision} is a mixture"
 
 
 def _is_restorable(world):
     cluster, writer = world.cluster, world.process.writer
-    return _restore(world, world.mount.store, cluster.revision, writer.history) == cluster.records(cluster.revision)
+    return restored_records(world, world.mount.store, cluster.revision, writer.history) == cluster.records(
+        cluster.revision
+    )
 
 
 def _expect_true_metrics(world):
@@ -115,7 +117,7 @@ def long_absence(world):
         assert not has_loss or world.process.agent.status().problems, "no metric shows that snapshots are lost"
     else:
         cluster.compacted = cluster.revision
-    _expect_no_mixture(world, other, name, [cluster])
+    expect_no_mixture(world, other, name, [cluster])
     _switch(world, world.store, "the archive")
     _expect_true_metrics(world)
     _write_for(world, 4)
@@ -162,7 +164,7 @@ def late_mount(world):
     _expect_true_metrics(world)
     _write_for(world, 80)
     world.tick(verify=True)
-    _expect_no_mixture(world, world.store, name, [original, world.cluster])
+    expect_no_mixture(world, world.store, name, [original, world.cluster])
     if is_new:
         assert world.process.refusal, "the agent of an empty cluster goes on without an admission"
         assert _data(world.store) == before, "an empty cluster has changed the archive"
@@ -191,7 +193,7 @@ def mixed_copy(world):
     mixed, names = world.store.copy(), list(other.objects)
     for each in names[world.rng.choice([1, world.rng.randrange(1, len(names))]) :]:  # the rest is under the mount point
         mixed.add(each, other.objects[each])
-    _expect_no_mixture(world, mixed, name, [original, second])
+    expect_no_mixture(world, mixed, name, [original, second])
     world.start()
     world.trouble()
 

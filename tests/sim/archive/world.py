@@ -129,10 +129,11 @@ class World:
         process.stop(crash)
         self.processes.remove(process)
         self._end_wrong_clock(process.machine)
-        if writer and writer.history in self.ledgers:
+        if writer and writer.history in self.ledgers and not process.cluster.is_twin:
             self.ledgers[writer.history].is_watched = False
 
     def admitted(self, process, name):
+        process.is_admitted &= not process.cluster.is_twin
         if not process.is_admitted:  # other stores have no ledgers
             return
         ledger = self.ledgers[name] = self.ledgers.pop(name, None) or Ledger(name, process.cluster)

@@ -1,0 +1,81 @@
+"""The real agent in virtual time: two clusters in one history, and a store that hangs."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.ops.backup.catalog import history_names
+from tests.sim.archive.ledger import MINUTE, SECOND
+from tests.sim.archive.scenario import Scenario
+from tests.sim.archive.split_steps import choose, sides, start_twin
+
+
+@pytest.fixture(params=range(1, 3))
+def world(request, tmp_path):
+    with Scenario(request.param, str(tmp_path)) as world:
+        yield world
+
+
+def split(world, ahead, delay_us=0):
+    """Start a copy, and let one side write. Return the copy's agent and the history, once both agents report it."""
+    world.start()
+    world.archive_write(MINUTE)
+    twin, name = start_twin(world), world.ledger.name
+    world.until(lambda: twin.writer)
+    world.wait(delay_us)
+    assert not any(each.agent.status().shared for each in world.processes)
+    (twin if ahead == "copy" else world).cluster.write(world.rng, world.now_us)
+    world.until(lambda: all(each.agent.status().shared for each in world.processes), 15 * SECOND)
+    assert all(each.log.count("is split") == 1 for each in world.processes)
+    return twin, name
+
+
+@pytest.mark.parametrize(("ahead", "delay_us"), [("copy", 0), ("original", 0), ("copy", MINUTE)])
+def test_both_agents_report_a_split_within_15_s_and_the_chosen_one_begins_a_history(world, ahead, delay_us):
+    twin, name = split(world, ahead, delay_us)
+    own, other = sides(world, name, [world.cluster, twin.cluster])
+    assert (own in world.process.log, other in twin.log) == (True, True)
+    world.stop(twin)
+    choose(world, own)
+    world.until(lambda: len(history_names(world.store)) == 2, 15 * SECOND)
+    world.archive_write(MINUTE)
+    world.check().expect_health()
+    assert sides(world, name, [twin.cluster]) == [other]
+
+
+def test_original_that_is_refused_after_a_restart_is_admitted_once_it_is_chosen(world):
+    twin, name = split(world, "copy")
+    world.stop(world.process)
+    process = world.start()
+    world.wait(MINUTE)
+    assert "is not this cluster's" in process.log
+    world.stop(twin)
+    choose(world, sides(world, name, [world.cluster])[0])
+    world.until(lambda: world.ledger.name != name, 15 * SECOND)
+    world.archive_write(MINUTE)
+
+
+def test_agents_of_one_cluster_that_overlap_report_no_split(world):
+    processes = [*world.start_members(3), world.start(supervised=False)]
+    for number in range(120):
+        if number % 10 == 0:
+            world.elect(world.rng.randint(1, 3))
+        world.cluster.write(world.rng, world.now_us)
+        world.wait(SECOND // 2)
+    assert sum(each.log.count("backing up {'archive'") for each in processes) > 4
+    assert not [name for name in world.store.objects if "/splits/" in name]
+
+
+@pytest.mark.parametrize(("member", "activity"), [(1, "upload"), (2, "read the archive")])
+def test_store_that_hangs_is_reported_after_30_s(world, member, activity):
+    process = world.start_members(2)[member - 1]
+    world.archive_write(MINUTE)
+    world.wait(10 * SECOND)
+    process.machine.store.hangs = True
+    world.wait(29 * SECOND)
+    assert not process.agent.status().errors
+    world.until(lambda: process.agent.status().errors, 10 * SECOND)
+    assert f"failed to {activity}; retrying {{'error': 'it has taken 30 s so far" in process.log
+    process.machine.store.hangs = False
+    world.until(lambda: not process.agent.status().error, 10 * SECOND)
+    world.archive_write(10 * SECOND)
