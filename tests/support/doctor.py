@@ -47,9 +47,8 @@ def healthy() -> ClusterState:
         member.certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
         member.growth = Growth(1000, 3600.0)
         members.append(member)
-    clusters = {7: [member.endpoint for member in members]}
     certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
-    return ClusterState(members, clusters, has_quorum=True, auth_enabled=False, client_certificate=certificate, now=NOW)
+    return ClusterState(members, has_quorum=True, auth_enabled=False, client_certificate=certificate, now=NOW)
 
 
 def doctor(member: Member, *args: str) -> subprocess.CompletedProcess[str]:

@@ -28,7 +28,7 @@ from quorate.client.ranges import prefix_end, span
 from quorate.console.urls import quote_key
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER, OUT_OF_RANGE, TOO_MANY_OPS
 from quorate.ops.keys.paging import Pager, Ranges
-from quorate.ops.probe.cluster import agrees
+from quorate.ops.probe.members import agrees
 from quorate.proto import rpc_pb2 as pb
 
 T = TypeVar("T")

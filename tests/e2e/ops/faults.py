@@ -87,7 +87,8 @@ def _only_learners_respond(state: ClusterState) -> None:
 
 
 def _other_cluster(state: ClusterState) -> None:
-    state.clusters[8] = ["https://10.0.0.9:2379"]
+    status = pb.StatusResponse(header=pb.ResponseHeader(cluster_id=8))
+    state.others = [MemberState("https://10.0.0.9:2379", 9, status=status)]
 
 
 def shorter_member_list(state: ClusterState) -> None:

@@ -37,6 +37,7 @@ from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.quorum import find_down
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
+from quorate.ops.probe.twins import are_different_processes
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from quorate.tls.validity import Validity, authorities
@@ -584,7 +585,10 @@ def test_no_replacement_is_advised_after_split_brain() -> None:
     _force_new_cluster(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
     found = {each.check: each for each in run_checks(state)}
     assert set(found) == {"leaders-differ", "clusters-differ", "member-lists-differ", "corrupt"}
-    assert found["clusters-differ"].text.endswith("separate clusters have the same cluster ID: m1 | m2, m3")
+    assert found["clusters-differ"].text == (
+        "split brain: 2 separate clusters have the same cluster ID: m1 at https://10.0.0.1:2379 (revision 100) | "
+        "m2 at https://10.0.0.2:2379, m3 at https://10.0.0.3:2379 (revision 100, also lists m1)"
+    )
     for each in found.values():
         assert "replace" not in each.advice.lower()
     for check in ("clusters-differ", "member-lists-differ", "corrupt"):
@@ -622,13 +626,9 @@ def test_processes_with_the_same_member_id_are_distinguished_by_start_time(start
         text = HEALTHY_METRICS.replace("process_start_time_seconds 1780000000", f"process_start_time_seconds {since}")
         return Metrics(f'{text}etcd_server_id{{server_id="1"}} 1\n')
 
-    state = healthy()
-    first = state.members[0]
-    first.metrics = metrics("1780000000.25")
-    state.others = [replace(first, endpoint="https://10.0.0.7:2379", metrics=metrics(started))]
-    assert [each.check for each in run_checks(state)] == ["clusters-differ"] * separate
-    state.others[0].metrics = None
-    assert run_checks(state) == []
+    first = replace(healthy().members[0], metrics=metrics("1780000000.25"))
+    assert are_different_processes(first, replace(first, metrics=metrics(started))) == separate
+    assert not are_different_processes(first, replace(first, metrics=None))
 
 
 class HashRecorder:

@@ -16,7 +16,7 @@ from quorate.errors import FILES_GONE, NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.backup import continuous_backup, own_history, reported_progress
 from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
-from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check, histories_differ
+from quorate.ops.doctor.divergence import TWO_CLUSTERS, corrupt, divergence_check, histories_differ
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.growth import prefix_growth
 from quorate.ops.doctor.security import (
@@ -28,7 +28,7 @@ from quorate.ops.doctor.security import (
     peer_urls,
     role_conflicts,
 )
-from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, split_members
+from quorate.ops.doctor.split_brain import STARTED, clusters_differ, leaders_of, lists_differ, names_of
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
 from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, SYNCS, Metrics, quota_of
 from quorate.ops.probe.quorum import QUORUM_ADVICE
@@ -198,17 +198,6 @@ def leaders_differ(state: ClusterState) -> Found:
         named = ", ".join([names.get(leader) or f"{leader:x}" for leader in sorted(leaders)])
         advice = "This is normal during an election. If it persists, check that all members can reach each other."
         yield ERROR, f"members follow different leaders: {named}", advice
-
-
-def clusters_differ(state: ClusterState) -> Found:
-    """The endpoints belong to several clusters, possibly with the same ID. Only the first cluster is checked."""
-    if len(state.clusters) > 1:
-        named = ", ".join([f"{cluster:x} ({', '.join(endpoints)})" for cluster, endpoints in state.clusters.items()])
-        yield ERROR, f"the endpoints belong to different clusters: {named}", "List only one cluster in --endpoints."
-    if apart := split_members(state):
-        here = [member for member in state.answering() if member not in apart]
-        text = f"split brain: separate clusters have the same cluster ID: {names_of(here)} | {names_of(apart)}"
-        yield ERROR, text, f"Run doctor against each side separately. {DECIDE}"
 
 
 def member_lists_differ(state: ClusterState) -> Found:

@@ -15,7 +15,7 @@ from quorate.base.gotext import quote
 from quorate.base.permissions import Grant, access_name
 from quorate.client.ranges import range_text
 from quorate.ops.doctor.finding import ERROR, Found
-from quorate.ops.doctor.split_brain import leaders_of, lists_differ, names_of, split_members
+from quorate.ops.doctor.split_brain import has_split_brain, leaders_of, lists_differ, names_of
 from quorate.ops.probe.auth import USER, AuthComparison, Difference
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
@@ -25,7 +25,6 @@ T = TypeVar("T", bound=Hashable)
 NAMED_MAX = 2  # roles of a user, or permissions of a role, that are named for each group of members
 TEXT_MAX = 120  # characters of a name or a permission
 
-DECIDE = "Do not remove any member yet. Save a snapshot of each member, then decide which data to keep."
 COMPARE = (
     "Do not remove any member yet. Members that joined later copied the corruption, so the correct member may be in "
     "the minority. Stop all writes, save a snapshot of each member, and compare them as the runbook describes."
@@ -34,7 +33,10 @@ RESOLVE = (
     "Do not remove any member yet, because the correct one may be in the minority. Stop all writes, and follow "
     '"Resolve diverged data" in the runbook. Until then, members may disagree about which writes to apply.'
 )
-TWO_CLUSTERS = f"The cluster may have split in two. {DECIDE}"
+TWO_CLUSTERS = (
+    "The cluster may have split in two. Do not remove any member yet. Save a snapshot of each member, then decide "
+    "which data to keep."
+)
 
 
 def divergence_check(state: ClusterState) -> str:
@@ -47,7 +49,7 @@ def divergence_check(state: ClusterState) -> str:
         "corrupt": any(corrupt(state)),
         "member-lists-differ": lists_differ(state),
         "leaders-differ": len(leaders_of(state)) > 1,
-        "clusters-differ": bool(split_members(state)),
+        "clusters-differ": has_split_brain(state),
     }
     return next((check for check, found in signs.items() if found), "")
 
@@ -79,7 +81,7 @@ def corrupt(state: ClusterState) -> Found:
 
 
 def _is_split(state: ClusterState) -> bool:
-    return lists_differ(state) or len(leaders_of(state)) > 1
+    return lists_differ(state) or len(leaders_of(state)) > 1 or has_split_brain(state)
 
 
 def _keys_differ(state: ClusterState) -> Found:

@@ -31,13 +31,14 @@ from quorate.ops.probe.compare import (
     compare_users,
 )
 from quorate.ops.probe.history import ask_history
-from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
+from quorate.ops.probe.members import Clients, agrees, ask_together, greet, measure, refuses_login
 from quorate.ops.probe.metrics import SYNCS
 from quorate.ops.probe.ports import TLS_TIMEOUT_S, hangs, is_http_ok, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down
 from quorate.ops.probe.scrape import Scrape, scrape
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, undefined_alarms
+from quorate.ops.probe.twins import find_twins
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest
 from quorate.tls.validity import Validity, authorities
@@ -51,14 +52,15 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
     """Query all members of a cluster. Raises EtcdError if no endpoint responds.
 
     `compare` enables the intrusive probes: hashing each member's data, which keeps it busy for a moment; reading
-    all users and roles; watching current writes; and connecting without a certificate, which members may log.
+    all users and roles; watching current writes; connecting without a certificate, which members may log; and
+    listing the alarms to tell twins apart.
     """
     async with Clients(access) as clients:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
         # A learner rejects every login, but its metrics show whether it lags.
         learners = [each for each in state.members if NOT_SUPPORTED_FOR_LEARNER.text in each.error]
-        requests = [measure(access, each) for each in [*state.answering(), *state.others, *learners]]
+        requests = [measure(access, each) for each in [*state.reached(), *learners]]
         requests += [_read_serving_state(access, each) for each in state.waiting()]
         requests += [_probe_ports(access, state, each, compare) for each in state.members]
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
@@ -67,6 +69,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         if compare and (with_leader := [each.endpoint for each in voters if each.status.leader]):
             requests.append(_look_for_hot_key(clients.of(*with_leader), access.connect_timeout_s, state))
         await asyncio.gather(*requests)
+        await find_twins(clients, state, compare)
         await compare_revisions(clients, state)
         await _note_silent(access, state)
         if compare:
@@ -127,11 +130,9 @@ async def _find(clients: Clients) -> ClusterState:
         _note_others(state, source, answering)
     members = {each.endpoint for each in state.members}
     for each in given:
-        if not each.error:
-            state.clusters.setdefault(each.status.header.cluster_id, []).append(each.endpoint)
-        elif each.endpoint not in members and each.waiting_reason():
+        if each.endpoint not in members and each.waiting_reason():
             state.outside.append(each)
-        elif each.endpoint not in members:
+        elif each.endpoint not in members and each.error:
             state.unknown.append(f"endpoint {each.endpoint}: {each.error}")
     return state
 
@@ -199,29 +200,18 @@ def _shown_error(member: MemberState) -> str:
 
 
 def _note_others(state: ClusterState, source: MemberState, answering: list[MemberState]) -> None:
-    """Record the endpoints that have the same cluster ID but are not among the members found through `source`."""
-    members = {each.endpoint for each in state.members}
+    """Record the given endpoints that are not among the members found through `source`."""
+    members = {each.endpoint for each in state.members if each.id == each.status.header.member_id}
     state.others = [
-        replace(each, id=each.status.header.member_id)
-        for each in answering
-        if each.endpoint not in members
-        and not each.is_proxy
-        and each.status.header.cluster_id == source.status.header.cluster_id
+        replace(each, id=each.status.header.member_id) for each in answering if each.endpoint not in members
     ]
     listed = {each.ID for each in source.members}
     state.unknown += [
         f"endpoint {each.endpoint}: it is not in the member list of {source.endpoint}"
         for each in state.others
+        if each.cluster_id == source.cluster_id and not each.is_proxy
         if each.id not in listed and 0 in (each.status.leader, source.status.leader)
     ]
-
-
-async def greet(client: Client) -> tuple[pb.StatusResponse, list[pb.Member], bool]:
-    """Return a member's status, its member list (empty for a learner), and whether it is a proxy."""
-    status = await client.status()
-    listed = [] if status.isLearner else await client.members(linearizable=False)
-    members = [each for each in listed if each.ID]  # a proxy lists itself without an ID
-    return status, members, len(members) < len(listed)
 
 
 async def _greet(clients: Clients, state: MemberState) -> None:
@@ -236,7 +226,10 @@ async def _greet(clients: Clients, state: MemberState) -> None:
 
 async def _find_members(clients: Clients, source: MemberState, given: list[MemberState]) -> list[MemberState]:
     """Query and return every started member in the member list of `source`."""
-    reached = {each.status.header.member_id: each.endpoint for each in given if not each.error and not each.is_proxy}
+    # If several endpoints respond with one member ID, prefer one that agrees with `source`: the others may be twins.
+    usable = [each for each in given if not each.error and not each.is_proxy]
+    usable.sort(key=lambda each: (each.cluster_id, each.members) == (source.cluster_id, source.members))
+    reached = {each.status.header.member_id: each.endpoint for each in usable}
     endpoints = await find_endpoints(clients.access, source.members, reached)
     known = {each.endpoint: each for each in given}
     members = [replace(known.get(endpoint, MemberState(endpoint)), id=which) for which, endpoint in endpoints.items()]
@@ -370,17 +363,6 @@ async def _ask_once(clients: Clients, voters: list[MemberState], state: ClusterS
         elif outcome is not None:
             raise outcome
     state.unknown += [f"{' and '.join(names)}: {error}" for error, names in failed.items()]
-
-
-async def agrees(client: Client, timeout_s: float | None = None) -> bool:
-    """Return whether a linearizable read reaches quorum. A denied permission counts as success."""
-    try:
-        await client.range("health", count_only=True, timeout_s=timeout_s)
-    except PermissionDeniedError:
-        return True
-    except EtcdError:
-        return False
-    return True
 
 
 async def _agrees_at(clients: Clients, endpoint: str) -> bool:

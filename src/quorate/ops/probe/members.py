@@ -1,4 +1,4 @@
-"""The requests to single members that `cluster` and `compare` both make."""
+"""The requests to single members that several probes make."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import http
 
 from quorate.client.aio import Client
-from quorate.client.errors import EtcdError
+from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import (
     NOT_SUPPORTED_FOR_LEARNER,
 )
@@ -17,6 +17,7 @@ from quorate.ops.probe.metrics import (
 from quorate.ops.probe.scrape import scrape
 from quorate.ops.probe.serving import serving_state
 from quorate.ops.probe.state import MemberState
+from quorate.proto import rpc_pb2 as pb
 from quorate.tls.validity import Validity
 
 
@@ -38,6 +39,25 @@ class Clients:
 
     async def __aexit__(self, *_: object) -> None:
         await asyncio.gather(*[each.close() for each in self._open.values()])
+
+
+async def greet(client: Client) -> tuple[pb.StatusResponse, list[pb.Member], bool]:
+    """Return a member's status, its member list (empty for a learner), and whether it is a proxy."""
+    status = await client.status()
+    listed = [] if status.isLearner else await client.members(linearizable=False)
+    members = [each for each in listed if each.ID]  # a proxy lists itself without an ID
+    return status, members, len(members) < len(listed)
+
+
+async def agrees(client: Client, timeout_s: float | None = None) -> bool:
+    """Return whether a linearizable read reaches quorum. A denied permission counts as success."""
+    try:
+        await client.range("health", count_only=True, timeout_s=timeout_s)
+    except PermissionDeniedError:
+        return True
+    except EtcdError:
+        return False
+    return True
 
 
 async def ask_together(clients: Clients, members: list[MemberState]) -> None:

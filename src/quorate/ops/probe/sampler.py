@@ -19,7 +19,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import WAITING
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.cluster import agrees, greet
+from quorate.ops.probe.members import agrees, greet
 from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, Volume, quota_of
 from quorate.ops.probe.ports import hangs
 from quorate.ops.probe.scrape import scrape

@@ -62,6 +62,14 @@ class MemberState:
         """The label for a finding in which the address matters."""
         return f"{self.name} at {self.endpoint}" if self.name else self.endpoint
 
+    @property
+    def cluster_id(self) -> int:
+        return self.status.header.cluster_id
+
+    def entry(self) -> pb.Member | None:
+        """Return the member's entry in its own member list."""
+        return next((each for each in self.members if self.id == each.ID), None)
+
     def quorate_version(self) -> str | None:
         """Return the member's Quorate version, "" for upstream etcd, or None if its metrics could not be read."""
         return self.metrics.quorate_version() if self.metrics else None
@@ -109,9 +117,9 @@ class ClusterState:
     """The state of a cluster at one moment."""
 
     members: list[MemberState]
-    clusters: dict[int, list[str]] = field(default_factory=dict)  # the given endpoints, by cluster ID
     others: list[MemberState] = field(default_factory=list)  # given endpoints that respond but are not in `members`
     outside: list[MemberState] = field(default_factory=list)  # given endpoints that wait, and are not in `members`
+    apart: set[frozenset[str]] = field(default_factory=set)  # pairs of endpoints that `twins` has told apart
     has_quorum: bool | None = None  # None if no voter was tested
     missing: dict[int, int] = field(default_factory=dict)  # skipped revisions by member ID; see `missing_revisions`
     alarms: list[pb.AlarmMember] = field(default_factory=list)
@@ -130,6 +138,10 @@ class ClusterState:
 
     def answering(self) -> list[MemberState]:
         return [member for member in self.members if not member.error]
+
+    def reached(self) -> list[MemberState]:
+        """Return all endpoints that respond, including second addresses and the members of other clusters."""
+        return [*self.answering(), *self.others]
 
     def waiting(self) -> list[MemberState]:
         """Return the endpoints that run, but refuse to serve and say why."""
@@ -152,7 +164,7 @@ class ClusterState:
 
     def started(self) -> list[pb.Member]:
         """Return the members that have ever run. A name is no evidence, because --initial-cluster sets it."""
-        answering, peers = {each.id for each in [*self.answering(), *self.others]}, self.peers()
+        answering, peers = {each.id for each in self.reached()}, self.peers()
         return [each for each in self.listed() if each.ID in answering or has_started(each, peers)]
 
     def started_voters(self) -> list[pb.Member]:

@@ -16,7 +16,7 @@ from quorate.client.method import Message, Method
 from quorate.client.target import parse_targets
 from quorate.ops.keys.times import revision_at
 from quorate.ops.probe.access import Access, find_endpoints
-from quorate.ops.probe.cluster import agrees
+from quorate.ops.probe.members import agrees
 from quorate.ops.probe.metrics import APPLIED_INDEX, Metrics
 from quorate.ops.probe.ports import accepts_connections
 from quorate.ops.probe.scrape import scrape

@@ -229,23 +229,27 @@ RUNBOOKS = {
         "The endpoints belong to different clusters",
         meaning="""
             The endpoints report different cluster IDs, or they belong to separate clusters with the same ID (split
-            brain). A split happens if old members return after `quorate recover` or `--force-new-cluster`, or if
-            several members were started without `--initial-cluster`. This is an error.
+            brain). The finding lists each side with its members, their endpoints and its revision. A split happens if
+            several members were restored or started without `--initial-cluster`, if a copy of a data directory runs
+            beside the original, or if old members return after `quorate recover` or `--force-new-cluster`. Doctor sees
+            a side only if `--endpoints` or the member list leads to it. This is an error.
         """,
         impact="""
-            Clients that use these endpoints see different data depending on the endpoint. Doctor checked only the first
-            cluster.
+            Clients that use these endpoints see different data depending on the endpoint, as soon as one side takes a
+            write. Equal revisions do not mean equal data. The other checks cover only one member list, so run doctor
+            against each side too.
         """,
         confirm="""
-            - Compare the cluster ID and the member list of each endpoint.
+            - Compare the cluster ID and the member list of each endpoint. Members that were restored without member
+              flags have the same IDs, and each lists only itself.
               $ for m in etcd1 etcd2 etcd3; do echo $m; ETCDCTL_ENDPOINTS=https://$m:2379 \\
-                  etcdctl member list --consistency=s -w fields | grep -E '^"(ClusterID|Name)"'; done
+                  etcdctl member list --consistency=s -w fields | grep -E '^"(ClusterID|ID|Name|ClientURL)"'; done
         """,
         fix="""
-            - If an endpoint of an unrelated cluster was listed by mistake, correct the endpoint list, also in your
-              clients. Nothing else is needed.
-            - If these members should form one cluster, each side may hold writes that the other lacks. Follow "Resolve
-              diverged data".
+            - If an endpoint of an unrelated cluster or of a copy was listed by mistake, correct the endpoint list, also
+              in your clients. Writes that they sent to that endpoint exist only there.
+            - If these members should form one cluster, each side may hold writes that the others lack. Follow "Resolve
+              diverged data". A restart with other flags does not unite them, because the member list is in the data.
         """,
         procedures=(RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
