@@ -34,7 +34,7 @@ def choose(world, label):
 
 
 def cold_copy(world):
-    """Both write to one history. No restore mixes them or chooses silently, and both are kept until a person chooses."""
+    """Both write to one history. No restore mixes them or picks one, and both are kept until a person chooses."""
     world.wait(16 * MINUTE)  # the refusal of an earlier copy at this address expires
     world.write()
     process = start_twin(world)

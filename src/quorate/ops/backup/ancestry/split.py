@@ -18,10 +18,7 @@ def sides_of(heads: Sequence[Head], splits: Collection[tuple[str, str]]) -> list
     """Return the sides, oldest first. `splits` are the pairs of writers that had different data."""
     lost = {writer for pair in splits for writer in pair} - {each.writer for each in heads}
     heads = [*sorted(heads, key=lambda each: each.steady_us), *[Head(writer) for writer in sorted(lost)]]
-    named: dict[str, list[Snapshot | Segment]] = {}  # for each writer, oldest first: the objects of others
-    for head in heads:
-        items = objects_named([head.segment, head.snapshot])
-        named.setdefault(head.writer, []).extend(each for each in items if each.writer != head.writer)
+    named = _named_by(heads)
     pasts = {writer: _past(writer, named) for writer in named}
 
     def common(writer: str, other: str) -> int:
@@ -37,6 +34,15 @@ def sides_of(heads: Sequence[Head], splits: Collection[tuple[str, str]]) -> list
             inherited = [item for each in writers for item in named[each] if item.writer not in writers]
             sides.append(Lineage(own, writers, newest_head(own), inherited))
     return sides
+
+
+def _named_by(heads: Sequence[Head]) -> dict[str, list[Snapshot | Segment]]:
+    """Return for each writer, in the order of the heads, the objects of other writers that it names."""
+    named: dict[str, list[Snapshot | Segment]] = {}
+    for head in heads:
+        items = objects_named([head.segment, head.snapshot])
+        named.setdefault(head.writer, []).extend(each for each in items if each.writer != head.writer)
+    return named
 
 
 def _past(writer: str, named: dict[str, list[Snapshot | Segment]]) -> dict[str, int]:
