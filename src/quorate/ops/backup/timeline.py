@@ -77,7 +77,6 @@ def _search(history: ArchiveHistory, epoch: Epoch, time_us: int) -> list[Match]:
     start, end = epoch
     snapshots = [each for each in history.snapshots if start.steady_us <= each.steady_us < end.steady_us]
     revision = max([start.revision, *[each.revision for each in snapshots if each.time_us <= time_us]])
-    straddling = []
     reached, held_back = (
         start.revision,
         0,
@@ -93,12 +92,10 @@ def _search(history: ArchiveHistory, epoch: Epoch, time_us: int) -> list[Match]:
         if 0 < held_back < segment.first and not earlier:  # a jump back that no head records, as in format 1
             earlier = [Match(epoch, held_back - 1)]
         reached, held_back = segment.last, 0
-        if segment.end_us <= time_us:
-            revision = max(revision, segment.last)
-        else:
-            revision = max(revision, segment.first - 1)
-            straddling.append(segment)
-    straddling = [each for each in straddling if each.last > revision]
+        revision = max(revision, segment.last if segment.end_us <= time_us else segment.first - 1)
+    # Every writer counts, because one that was paused has seen a revision later than the others.
+    later = history.segments(revision + 1, min(reached, end.revision)) if revision < reached else ()
+    straddling = [each for each in later if each.start_us <= time_us and each.first <= each.last]
     return [*earlier, Match(epoch, revision, straddling)] if revision else []
 
 
