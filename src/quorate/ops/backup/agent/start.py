@@ -3,13 +3,21 @@
 An agent that has seen a history does not take its absence for an empty archive until ABSENCE_S have passed. It then
 refills the history under the same name, and records the snapshots that are lost. It does not wait to leave such a
 substitute for the archive itself.
+
+The agent is in one of four states: it uses the ARCHIVE or a SUBSTITUTE for it, or either of them is absent. These
+events change the state as `_NEXT` says, and an event that it does not list is a bug:
+
+    MISSED      the store lacks what the agent has seen in it
+    WRITTEN     this agent or another one writes to the store
+    GAVE_UP     after ABSENCE_S, a writer for the store that is there replaces the old writer
+    RECOGNIZED  such a writer starts earlier, because that store is the archive (see `may_replace`)
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorate.interfaces import Log
 from quorate.ops.backup.agent import continuity
@@ -28,6 +36,15 @@ from quorate.ops.backup.records import Head, horizon_name
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
+
+ARCHIVE, NO_ARCHIVE, SUBSTITUTE, NO_SUBSTITUTE = "archive", "no archive", "substitute", "no substitute"
+MISSED, WRITTEN, GAVE_UP, RECOGNIZED = "missed", "written", "gave up", "recognized"
+_NEXT: Final = {
+    ARCHIVE: {MISSED: NO_ARCHIVE, WRITTEN: ARCHIVE},
+    NO_ARCHIVE: {MISSED: NO_ARCHIVE, WRITTEN: ARCHIVE, GAVE_UP: SUBSTITUTE, RECOGNIZED: ARCHIVE},
+    SUBSTITUTE: {MISSED: NO_SUBSTITUTE, WRITTEN: SUBSTITUTE},
+    NO_SUBSTITUTE: {MISSED: NO_SUBSTITUTE, WRITTEN: SUBSTITUTE, GAVE_UP: SUBSTITUTE, RECOGNIZED: ARCHIVE},
+}
 
 
 class Tip(NamedTuple):
@@ -48,24 +65,29 @@ class Starter:
         self._log = log
         self._admission = Admission(settings)
         self._snapshot_limit = SnapshotLimit()
-        self._absent_since_s: float | None = None
-        self._left = ""  # the anchor in the archive that the agent has left for a substitute
+        self._state, self._since_s = ARCHIVE, 0.0
+        self._left = ""  # with a substitute: the anchor in the archive that the agent has left
+        # The last start without a previous writer may have been on a bare mount point. These describe that start:
         self._unwritten_us = range(0)  # from the last upload to the store, until this agent began to write there
         self._earliest = 0, 0  # the revision and time at which it began to follow its cluster
 
+    def _note(self, event: str) -> None:
+        assert event in _NEXT[self._state], f"the event {event!r} cannot happen in the state {self._state!r}"
+        if (state := _NEXT[self._state][event]) != self._state:
+            self._state, self._since_s = state, self._host.monotonic()
+
     def note_presence(self) -> None:
         """Note that this agent or another one is writing to the archive."""
-        self._absent_since_s = None
+        self._note(WRITTEN)
 
     def _has_waited(self, wait_s: float = ABSENCE_S) -> bool:
         """Note that the archive is absent, and return whether that has lasted long enough."""
-        if self._absent_since_s is None:
-            self._absent_since_s = self._host.monotonic()
-        return self._host.monotonic() >= self._absent_since_s + wait_s
+        self._note(MISSED)
+        return self._host.monotonic() >= self._since_s + wait_s
 
     def may_replace(self, writer: Writer) -> bool:
         """Return whether to apply to the store that has taken the place of a writer's. This blocks."""
-        if self._has_waited() or (self._left and self._store.exists(self._left)):
+        if self._has_waited() or (self._state == NO_SUBSTITUTE and self._store.exists(self._left)):
             return True
         tips, own = {name: read_tip(self._store, name) for name in history_names(self._store)}, writer.written
         tip = tips.get(writer.history, Head())
@@ -93,7 +115,8 @@ class Starter:
             max([0, *[each.head.clock_us for each in histories]]) + 1, 0 if previous else self._host.now_us()
         )
         if previous is not None:
-            self._left = previous.store.anchor if self._has_waited() else ""
+            self._note(GAVE_UP if self._host.monotonic() >= self._since_s + ABSENCE_S else RECOGNIZED)
+            self._left = previous.store.anchor
             self._log.warn(CALLER, "the store at the archive's URL has changed; using the one that is there now")
         about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
