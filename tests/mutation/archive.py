@@ -11,6 +11,8 @@ ANCHOR: Final = "ops/backup/agent/anchor.py"
 UPKEEP: Final = "ops/backup/agent/upkeep.py"
 NO_ANCHOR: Final = Edit(ANCHOR, "not anchor or self._store.exists(anchor)", "True")
 MAINTENANCE: Final = "ops/backup/agent/maintenance.py"
+STANDBY: Final = "ops/backup/agent/standby.py"
+SCENARIOS: Final = "tests/sim/test_backup_agent.py"
 SUCCESSION: Final = "ops/backup/succession.py"
 
 ARCHIVE: Final = (
@@ -309,6 +311,25 @@ ARCHIVE: Final = (
         "A refused drill looks like a rollback, so the owner does not restore itself.",
         ArchiveSeeds(1, "--only drill_after_disaster"),
         (Edit(SUCCESSION, " and not is_drill", ""),),
+    ),
+    # The main loop
+    Fault(
+        "both-followers-stand-by",
+        "Of two followers that took over together, each stands by as soon as it sees the other.",
+        Suite(f"{SCENARIOS} -k took_over_together"),
+        (Edit(STANDBY, "CHANGES_TO_YIELD: Final = 3", "CHANGES_TO_YIELD: Final = 1"),),
+    ),
+    Fault(
+        "leader-change-polled",
+        "A new leader's agent notices its role only at its next poll.",
+        Suite(f"{SCENARIOS} -k follows_the_leader"),
+        (Edit("ops/backup/agent/agent.py", "self._standby.leader_changed.set()", "pass"),),
+    ),
+    Fault(
+        "silent-agent-not-replaced",
+        "No follower takes over from an agent that is paused or whose store hangs.",
+        Suite(f"{SCENARIOS} -k leaders_agent_cannot"),
+        (Edit(STANDBY, ">= changed_s + patience_s", "< 0"),),
     ),
     # Findings and snapshots
     Fault(

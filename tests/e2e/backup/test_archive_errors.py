@@ -40,7 +40,7 @@ from tests.e2e.backup.harness import (
 )
 from tests.support.oracle import run, running
 from tests.support.tiers import slow
-from tests.support.waiting import pause, until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 KEY, VALUE, USER = b"/confidential-key", b"confidential-value", "confidential-user"
@@ -340,88 +340,24 @@ def test_agent_detects_corrupt_archive_and_takes_a_new_snapshot(tmp_path, encryp
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
-@pytest.mark.parametrize("paused", [False, True])
-def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path, paused):
+def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with (
         running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
-        pause(agent.process.pid) if paused else agent.stop()
+        agent.stop()
         unobserved_us = now_us() + TOLERANCE_US + 1
         revision = client.put("a", "1").header.revision
         until(lambda: now_us() > unobserved_us)
-        agent.process.send_signal(signal.SIGCONT) if paused else agent.start()
+        agent.start()
         agent.settle()
     error = fails("restore", path, "--output", output, "--to", show_time(unobserved_us, "microseconds"))
     assert "no agent was watching" in error
     assert "No agent was watching from" in succeeds("backup", "list", path)
     assert f"the nearest restorable point is --revision {revision - 1} " in error
     assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
-
-
-def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
-    path = tmp_path / "archive"
-    with (
-        running("quorate") as member,
-        BlockingClient(member.endpoint) as client,
-        backing_up(path, member.endpoint) as paused,
-        backing_up(path, member.endpoint) as other,
-    ):
-        # Each agent writes its own heads to the archive, so two writers mean that both agents are running.
-        other.wait(lambda history: len({head.writer for head in history.heads}) == 2)
-        pause(paused.process.pid)
-        other.settle()
-        time_us = now_us() + TOLERANCE_US + 1
-        revision = client.put("a", "1").header.revision
-        other.wait(lambda history: history.head.time_us > time_us)
-        client.put("a", "2")
-        other.settle()
-        paused.process.send_signal(signal.SIGCONT)
-        other.wait(lambda history: len({head.writer for head in history.heads if head.revision == revision + 1}) == 2)
-    restored = restore(open_archive(path), tmp_path / "out.db", time_us=time_us)
-    assert restored.revision == revision
-    assert restored.time_us < time_us
-
-
-def test_agent_resumes_uploads_after_store_outage(tmp_path):
-    path = tmp_path / "archive"
-    with (
-        running("quorate") as member,
-        BlockingClient(member.endpoint) as client,
-        backing_up(path, member.endpoint) as agent,
-    ):
-        pause(agent.process.pid)
-        path.rename(tmp_path / "away")
-        path.write_text("not a directory")
-        agent.process.send_signal(signal.SIGCONT)
-        client.put("during", "1")
-        until(lambda: "failed to upload" in agent.log)
-        revision = client.put("during", "2").header.revision
-        pause(agent.process.pid)
-        path.unlink()
-        (tmp_path / "away").rename(path)
-        agent.process.send_signal(signal.SIGCONT)
-        agent.wait(lambda history: history.head.revision == revision)
-    assert f"revisions 1 to {revision}," in succeeds("backup", "verify", path)
-
-
-@pytest.mark.slow
-def test_agent_refills_an_archive_that_was_emptied(tmp_path):
-    path = tmp_path / "archive"
-    with (
-        running("quorate") as member,
-        BlockingClient(member.endpoint) as client,
-        backing_up(path, member.endpoint) as agent,
-    ):
-        client.put("before", "1")
-        agent.wait(lambda history: history.head.verified_us)
-        path.rename(tmp_path / "moved")
-        until(lambda: "is missing" in agent.log, why=lambda: agent.log)
-        agent.wait(lambda history: history.snapshots and not history.head.verify_error)
-        restore(open_archive(path), tmp_path / "out.db")
-        assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
 @pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])])

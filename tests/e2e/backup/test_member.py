@@ -1,12 +1,11 @@
 """Tests of the backup agent that a member runs when it is started with --backup-url.
 
 They cover the --backup-* settings, restarts of the agent, backup failover between members, and
---backup-restore-if-empty.
+--backup-restore-if-empty. `tests.sim.test_backup_agent` tests the timing of takeovers.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
@@ -16,7 +15,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from unittest.mock import AsyncMock, MagicMock, Mock
+from unittest.mock import Mock
 
 import pyrage
 import pytest
@@ -30,9 +29,7 @@ from quorate.cli.framework.flags import GoFlagSet, take_environment
 from quorate.client import BlockingClient, TlsOptions
 from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
-from quorate.ops.backup.agent import standby
 from quorate.ops.backup.catalog import history_names, read_tip
-from quorate.ops.backup.host import Host
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
@@ -46,7 +43,7 @@ from tests.support.cluster import Cluster
 from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member, quorate_path, run
 from tests.support.ports import free_port
-from tests.support.waiting import pause, until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -271,26 +268,12 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
         wait_only_leader_uploads(cluster)
 
         first.start()
-        cluster.retry(cluster.leader(), "move-leader", cluster.id_of(first))
         first = wait_only_leader_uploads(cluster)
 
         agent = agent_of(first)
         os.kill(agent, signal.SIGKILL)
         until(lambda: agent_of(first) != agent, why=first.log_tail)
         assert first.metric("quorate_backup_last_upload_timestamp_seconds") > 0
-        first = wait_only_leader_uploads(cluster)
-
-        agent = agent_of(first)
-        pause(agent)
-        try:
-            followers = [each for each in members if each is not first]
-            for key, ttl_s in (("while stopped", 700), ("from a follower", 800)):
-                revision = put(first, key, ttl_s)
-                # If both followers take over, one of them soon stands by again.
-                until(lambda revision=revision: any(has_archived(each, revision) for each in followers), 60)
-            assert first.metric("quorate_backup_active") == 0
-        finally:
-            os.kill(agent, signal.SIGCONT)
         first = wait_only_leader_uploads(cluster)
 
         expected = content(first)
@@ -396,34 +379,6 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
 # Handover between backup agents, and restarts of an agent
 
 
-@pytest.mark.oracle
-@pytest.mark.slow
-def test_backup_moves_to_other_follower_in_cluster_with_upstream_leader(tmp_path: Path) -> None:
-    with closing(Cluster(["upstream", "quorate", "quorate"])) as cluster:
-        upstream, *followers = cluster.members
-        for each in followers:
-            each.flags = [f"--backup-url={tmp_path}"]
-        leader = cluster.start().leader()
-        if leader is not upstream:
-            cluster.retry(leader, "move-leader", cluster.id_of(upstream))
-        revision = put(upstream, "before")
-
-        def roles() -> list[Member]:
-            """Return the two followers as [uploading member, standby member].
-
-            Return [] unless exactly one of them is uploading and both report the latest revision as backed up.
-            """
-            informed = all(each.metric("quorate_backup_revision") == revision for each in followers)
-            active = [each.metric("quorate_backup_active") for each in followers]
-            return {(1, 0): followers, (0, 1): followers[::-1]}.get(tuple(active), []) if informed else []
-
-        active, other = until(roles, 60)
-        before = other.log().count("the uploading agent has stopped")
-        active.stop()
-        wait_archived(other, put(upstream, "after"))
-        assert other.log().count("the uploading agent has stopped") > before
-
-
 def test_agents_follow_a_change_of_leader_without_polling(tmp_path: Path) -> None:
     with closing(Cluster(["quorate"] * 2, [f"--backup-url={tmp_path}"])) as cluster:
         for each in cluster.members:
@@ -447,17 +402,3 @@ def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:
     for _ in range(8):
         loop.later.call_args.args[1]()
     assert [call.args[0] / 1e9 for call in loop.later.call_args_list] == [0.25, 0.5, 1, 2, 4, 8, 16, 30, 30]
-
-
-def test_when_two_backup_agents_both_upload_only_one_goes_to_standby(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def polls_until_relief(own: str, other: str) -> int:
-        heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
-        monkeypatch.setattr(standby, "read_heads_after", heads)
-        await standby.Standby(MagicMock(), Mock(host=Host()), NullLog()).wait_for_relief(MagicMock(head=Head(own)))
-        return heads.call_count
-
-    monkeypatch.setattr(standby, "TICK_S", 0)
-    monkeypatch.setattr(standby, "_role", AsyncMock(return_value=(False, True, 1)))
-    # Agent "b" must go to standby at least two polls before agent "a" would. "b" uploads once more as it stops, and
-    # with a smaller margin "a" would see that upload and go to standby too.
-    assert asyncio.run(polls_until_relief("b", "a")) + 1 < asyncio.run(polls_until_relief("a", "b"))

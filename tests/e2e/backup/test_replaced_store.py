@@ -1,6 +1,6 @@
 """A real agent whose archive is unmounted or replaced. A symbolic link stands for the mount.
 
-`tests.sim.archive` tries more stores and moments.
+`tests.sim.archive` and `tests.sim.test_backup_agent` try more stores and moments, and longer absences.
 """
 
 from __future__ import annotations
@@ -41,20 +41,6 @@ def test_remount_leaves_no_gap_although_the_cluster_compacts(mount, tmp_path):
         assert [(each.first, each.last) for each in agent.history().windows()] == [(1, revision)]
     assert not files_in(tmp_path / "bare")
     succeeds("backup", "verify", agent.archive)
-
-
-@pytest.mark.slow
-def test_agent_exits_without_a_change_if_the_archive_of_another_cluster_appears(mount, tmp_path):
-    with running("quorate") as member:
-        put(member, "old")
-        with backing_up(mount("volume"), member.endpoint):
-            pass
-    before = files_in(tmp_path / "volume")
-    with running("quorate") as member, backing_up(mount("bare"), member.endpoint) as agent:
-        mount("volume")
-        assert agent.process.wait(90) == 1
-    assert "is not this cluster's" in agent.log
-    assert files_in(tmp_path / "volume") == before
 
 
 @pytest.mark.slow

@@ -1,6 +1,6 @@
 """A model test of a year in the life of a backup archive.
 
-It runs the real agent, retention, restore and doctor code on virtual clocks and an in-memory store. A seed mixes quiet
+It runs the real agent, retention, restore and doctor code on virtual hosts and an in-memory store. A seed mixes quiet
 and busy periods with clock jumps, takeovers, crashes, downtime, failing snapshots, restores, drills, clones, moves,
 moves back, rollbacks, flipped values, new users, lost objects, policy changes, and a store that is immutable, full,
 failing, late to list, or replaced for a while by an empty or an older one. One seed in five begins in format 1. After
@@ -15,8 +15,11 @@ each step, the model compares the archive with the true states:
   no gap, and no restore mixes two clusters.
 - A flipped value stays reported, and the archive's version stays restorable, until it is acknowledged.
 
-The model has no leases, stored users, deletions, encryption, or concurrent agents of one cluster.
-It accepts these limits:
+The year has a copy of the agent's main loop, because a seed costs several times as much with `Agent.run`. A `Scenario`
+runs `Agent.run` itself for some minutes, with the same ledgers and checks. Only a scenario has concurrent agents of one
+cluster, paused agents, a store that hangs, and the observer's frames. See `tests.sim.test_backup_agent`.
+
+The model has no leases, stored users, deletions, encryption, or broken connections. It accepts these limits:
 
 - A wrong clock is corrected within 7 days. Until then, hours and days begin when that clock says so, and `--to` may be
   refused or return an earlier state. If it was ahead, a stopped agent looks alive while its last upload's time passes.
@@ -31,6 +34,7 @@ It accepts these limits:
 - A snapshot that is dated in the future delays expiry until another one follows.
 - Objects that expired from a full store are reported as missing until an agent can record that they have expired.
 
-Reading order: `cluster` (the true states), `agent` (drives the real agent), `world` (time and machines), `ledger` (what
-the policy guarantees), `checks`, `steps` (what happens in the year), `mount` and `store_steps` (other stores).
+Reading order: `cluster` (the true states), `client` (what an agent sees of them), `loop` (virtual time), `mount` and
+`machine` (an agent's store and host), `agent` (drives the real agent), `world`, `ledger` (what the policy guarantees),
+`checks`, `steps` and `store_steps` (what happens in the year), `scenario`.
 """

@@ -6,7 +6,6 @@ import asyncio
 
 import pytest
 
-from quorate.ops.backup import database
 from quorate.ops.backup.agent.continuity import Position, compare
 from quorate.ops.backup.ancestry.overlap import Overlaps
 from quorate.ops.backup.archive import Archive
@@ -25,11 +24,6 @@ from quorate.ops.doctor import backup as doctor
 from quorate.server.history.evidence import UNRECORDED
 from tests.support.fakes.store import MemoryStore
 from tests.unit.backup.uploader import HISTORY, NEW, OLD, ROLLED_BACK, START_US, Uploader, delete, problems, restored
-
-
-@pytest.fixture(autouse=True)
-def _one_partition(monkeypatch):
-    monkeypatch.setattr(database, "PARTITIONS", 1)
 
 
 def mounted_late(mounted=5, snapshot=6, last=7, ids=("old", "new"), **fields):

@@ -1,0 +1,254 @@
+"""The backup agent's main loop in virtual time: takeovers, pauses, absent stores, and the cost of an idle cluster."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import Counter
+
+import pytest
+
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.replay import state_at
+from quorate.ops.backup.target import Target, locate
+from tests.sim.archive.ledger import DAY, MINUTE, SECOND
+from tests.sim.archive.scenario import Scenario
+
+TAKEOVER = 20 * SECOND
+
+
+@pytest.fixture(params=range(1, 4))
+def world(request, tmp_path):
+    """The seed chooses a directory or a bucket, the agents' random waits, and the order of their threads."""
+    with Scenario(request.param, str(tmp_path)) as made:
+        yield made
+
+
+def expect_only_uploader(world, process):
+    """The agent stays the only one that writes, and the archive is healthy."""
+    world.wait(SECOND)  # an agent that has just stood by uploads its last head
+    before = {each: each.machine.store.requests["put"] for each in world.processes}
+    for _ in range(5):
+        world.archive_write()
+        world.wait(3 * SECOND)
+    assert [each for each in before if each.machine.store.requests["put"] > before[each]] == [process]
+    assert world.uploaders() == [process]
+    world.check().expect_health()
+
+
+def revision_at(world, time_us):
+    return locate(world.archive, load_histories(world.store), Target(time_us=time_us)).revision
+
+
+# Takeovers
+
+
+def test_only_the_leaders_agent_uploads_and_the_others_report_its_progress(world):
+    leader, *followers = world.start_members(3)
+    expect_only_uploader(world, leader)
+    world.until(lambda: all(each.agent.status().revision == world.cluster.revision for each in followers), 5 * SECOND)
+
+
+def test_backup_follows_the_leader_without_waiting_for_a_poll(world):
+    agents = world.start_members(3)
+    for member in (2, 3, 1):
+        world.wait(world.rng.randrange(5 * SECOND, 10 * SECOND))
+        world.elect(member)
+        new = agents[member - 1]
+        world.until(lambda new=new: new in world.uploaders(), 2.5 * SECOND)
+        world.until(lambda new=new: world.uploaders() == [new], 8 * SECOND)
+    expect_only_uploader(world, agents[0])
+
+
+@pytest.mark.parametrize("fault", ["pause", "hanging store"])
+def test_follower_uploads_while_the_leaders_agent_cannot(world, fault):
+    leader, *followers = world.start_members(3)
+    world.archive_write()
+    world.wait(10 * SECOND)
+    leader.is_paused, leader.machine.store.hangs = fault == "pause", fault == "hanging store"
+    world.wait(4 * SECOND)
+    assert not any(each.writer for each in followers), "a short delay has caused a takeover"
+    world.archive_write(TAKEOVER)
+    world.wait(TAKEOVER)
+    assert sum(each in world.uploaders() for each in followers) == 1
+    leader.is_paused = leader.machine.store.hangs = False
+    world.until(lambda: world.uploaders() == [leader], 8 * SECOND)
+    expect_only_uploader(world, leader)
+
+
+def test_follower_takes_over_from_a_crashed_agent_only_while_its_member_has_a_leader(world):
+    leader, follower = world.start_members(2)
+    world.archive_write()
+    world.stop(leader, crash=True)
+    world.elect(0)
+    world.wait(2 * TAKEOVER)
+    assert not world.uploaders()
+    world.elect(1)
+    world.archive_write(TAKEOVER)
+    expect_only_uploader(world, follower)
+
+
+def test_follower_takes_over_from_a_stopped_agent_at_its_next_poll(world):
+    leader, follower = world.start_members(2)
+    world.wait(10 * SECOND)
+    world.stop(leader)
+    world.archive_write(7 * SECOND)
+    assert "the uploading agent has stopped" in follower.log
+    expect_only_uploader(world, follower)
+
+
+def test_one_of_two_followers_that_took_over_together_stands_by(world):
+    leader, *followers = world.start_members(3)
+    world.wait(10 * SECOND)
+    for each in followers:
+        each.machine.store.hangs = True
+    world.stop(leader)
+    world.wait(10 * SECOND)
+    for each in followers:
+        each.machine.store.hangs = False
+    world.until(lambda: world.uploaders() == followers)
+    lower = min(followers, key=lambda each: each.writer.head.writer)
+    world.until(lambda: world.uploaders() == [lower], 8 * SECOND)
+    expect_only_uploader(world, lower)
+    assert "standing by" not in lower.log
+
+
+# Pauses
+
+
+def test_restore_rejects_a_time_at_which_the_only_agent_was_paused(world):
+    process = world.start()
+    world.archive_write()
+    process.is_paused = True
+    world.write()
+    time_us = world.now_us
+    world.wait(SECOND)
+    process.is_paused = False
+    world.archive_write()
+    with pytest.raises(ArchiveError, match="no agent was watching"):
+        revision_at(world, time_us)
+
+
+def test_second_agent_keeps_all_times_restorable_while_the_first_is_paused(world):
+    first, _ = agents = [world.start(supervised=False) for _ in range(2)]
+    world.until(lambda: world.uploaders() == agents)
+    world.archive_write()
+    first.is_paused = True
+    world.write()
+    revision, time_us = world.cluster.revision, world.now_us
+    world.wait(SECOND)
+    world.write()
+    first.is_paused = False
+    world.until(lambda: first.agent.status().revision == revision + 1)
+    assert revision_at(world, time_us) == revision
+
+
+# The store
+
+
+def test_uploads_resume_without_a_gap_after_an_outage(world):
+    process = world.start()
+    world.archive_write()
+    first, world.store.changes_left = world.cluster.revision, 0
+    for _ in range(10):
+        world.write()
+    assert process.log.count("failed to upload") == 1
+    world.cluster.compacted, world.store.changes_left = world.cluster.revision, math.inf
+    world.archive_write(3 * SECOND)
+    assert world.ledger.restorable(world.store) >= set(range(first, world.cluster.revision + 1))
+    expect_only_uploader(world, process)
+
+
+def test_stop_does_not_wait_for_a_store_that_hangs(world):
+    process = world.start()
+    world.archive_write()
+    process.machine.store.hangs = True
+    world.write()
+    begun_us = world.now_us
+    world.stop(process)
+    assert world.now_us - begun_us < 6 * SECOND
+    assert "failed to upload the last changes" in process.log
+
+
+def test_agent_refills_an_emptied_archive_after_30_seconds(world):
+    process = world.start(supervised=False)
+    world.archive_write()
+    world.mount.switch(empty := world.new_store())
+    world.wait(29 * SECOND)
+    assert "is missing" in process.log
+    assert not any("/writers/" in name for name in empty.objects)
+    world.until(lambda: world.cluster.revision in world.ledger.restorable(empty), 10 * SECOND)
+    world.until(lambda: process.log.rpartition("backing up")[2].count("verified the archive"))
+    archive = Archive(empty, scratch=world.archive.scratch)
+    with state_at(archive, locate(archive, load_histories(empty), Target())) as state:
+        assert list(state.key_values()) == world.cluster.records(world.cluster.revision)
+
+
+def test_agent_exits_without_a_change_if_the_archive_of_another_cluster_appears(world):
+    world.store.locked_s = 0  # a locked bucket would keep the one object by which an agent notices the change
+    original = world.start(supervised=False)
+    world.archive_write()
+    world.stop(original)
+    before = dict(world.store.objects)
+    world.mount.switch(world.new_store())
+    process = world.start(world.new_cluster(), supervised=False)
+    world.wait(5 * SECOND)
+    world.mount.switch(world.store)
+    world.until(lambda: "is not this cluster's" in process.refusal, 40 * SECOND)
+    assert world.store.objects == before
+
+
+def test_copy_is_refused_while_its_original_goes_on(world):
+    original = world.start()
+    world.archive_write()
+    copy = world.start(world.cluster.copy())
+    world.until(lambda: "another cluster is writing" in copy.agent.status().error)
+    world.until(lambda: original.agent.status().shared, 12 * SECOND)
+    world.write(copy.cluster)
+    world.archive_write()
+    world.check().expect_shared()
+    assert copy.writer is None
+
+
+# An idle cluster
+
+
+def test_idle_minute_costs_only_polls_and_heads(world):
+    agents = world.start_members(2)
+    world.archive_write()
+    world.wait(MINUTE)
+    for each in agents:
+        each.client.calls.clear()
+        each.machine.store.requests.clear()
+    world.wait(MINUTE)
+    leader, follower = [each.client.calls + each.machine.store.requests for each in agents]
+    assert leader["put"] == 60
+    reads = 70 if world.store.page_size else 220  # a directory costs nothing to read, so it is checked more often
+    assert leader <= Counter(Status=72, Range=60, put=60, read=reads, list=48, delete=6)
+    assert follower <= Counter(Status=12, MemberList=12, read=12, list=12)
+
+
+def test_snapshot_and_test_restore_follow_an_idle_day(world):
+    process = world.start()
+    world.archive_write()
+    world.archive_write()
+    world.skip(DAY)
+    assert "-age-" in process.writer.written.snapshot
+    world.until(lambda: process.writer.written.verified_revision == world.cluster.revision)
+    expect_only_uploader(world, process)
+
+
+def test_seed_is_reproducible_and_leaves_no_thread(tmp_path):
+    def play():
+        with Scenario(1, str(tmp_path)) as world:
+            leader, *_ = world.start_members(3)
+            world.archive_write()
+            leader.machine.store.hangs = True
+            world.archive_write(TAKEOVER)
+            return world.log, dict(world.store.objects)
+
+    before = set(threading.enumerate())
+    assert play() == play()
+    assert set(threading.enumerate()) <= before
