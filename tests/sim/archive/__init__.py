@@ -1,8 +1,8 @@
 """A model test of a year in the life of a backup archive.
 
 It runs the real agent, retention, restore and doctor code on virtual clocks and an in-memory store. A seed mixes quiet
-and busy periods with clock jumps, takeovers, crashes, downtime, failing snapshots, restores, drills, clones, cold
-copies, moves, moves back, rollbacks, flipped values, new users, lost objects, policy changes, and a store that is immutable, full,
+and busy periods with clock jumps, takeovers, crashes, downtime, failing snapshots, restores, drills, clones, moves,
+moves back, rollbacks, flipped values, new users, lost objects, policy changes, and a store that is immutable, full,
 failing, late to list, or replaced for a while by an empty or an older one. One seed in five begins in format 1. After
 each step, the model compares the archive with the true states:
 
@@ -10,8 +10,7 @@ each step, the model compares the archive with the true states:
   must then report the loss. Content and `--to` are checked for a sample.
 - No restore returns a later state or another history without a warning.
 - A refused cluster stays out, the right one is admitted, and a healthy archive has no finding.
-- No two clusters write one history, except for a cold copy: that split is reported and kept until a side is chosen.
-- At any address, an empty member restores the current history, or waits.
+- No two clusters write one history. At any address, an empty member restores the current history, or waits.
 - While the store is another one, the newest write is restorable or a metric says that it is not. A short absence leaves
   no gap, and no restore mixes two clusters.
 - A flipped value stays reported, and the archive's version stays restorable, until it is acknowledged.
@@ -33,5 +32,5 @@ It accepts these limits:
 - Objects that expired from a full store are reported as missing until an agent can record that they have expired.
 
 Reading order: `cluster` (the true states), `agent` (drives the real agent), `world` (time and machines), `ledger` (what
-the policy guarantees), `checks`, `steps` (what happens in the year), `mount` and `store_steps` (other stores), `split_steps`.
+the policy guarantees), `checks`, `steps` (what happens in the year), `mount` and `store_steps` (other stores).
 """

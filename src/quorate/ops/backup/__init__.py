@@ -1,8 +1,8 @@
 """Continuous backup: an archive of full snapshots and of every change between them, and restores from it.
 
 Reading order:
-- The format (docs/reference/backup-format.md): `errors`, `objects` (names), `clock`, `records` (the JSON objects),
-  `frames` (the content of a segment), `codec` (compression and encryption).
+- The format (docs/reference/backup-format.md): `errors`, `objects` (names), `clock` and `times`, `records` (the JSON
+  objects), `frames` (the content of a segment), `codec` (compression and encryption).
 - Access: `host` (clocks and threads), `bucket` (a bucket's URL, settings and errors), `store` (directories and
   buckets), `scratch` (temporary files), `progress`, `archive` (reading objects).
 - Listing: `journal` (the JSON objects), `runs` (segments), `ancestry/` (which writers had the same cluster),

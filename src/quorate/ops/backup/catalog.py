@@ -45,6 +45,7 @@ from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, RefusedCluster
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store
+from quorate.ops.backup.times import NO_WALL, SteadyUs, WallUs
 
 HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
 WATCH_S: Final = 4  # a history whose head does not advance for this long is not being written
@@ -70,8 +71,8 @@ class Window:
 
     first: int
     last: int
-    start_us: int
-    end_us: int
+    start_us: WallUs
+    end_us: WallUs
     reason: str  # why its first snapshot was taken
 
 
@@ -81,8 +82,8 @@ class Gap:
 
     first: int
     last: int
-    start_us: int
-    end_us: int
+    start_us: WallUs
+    end_us: WallUs
     reason: str
 
     @property
@@ -143,18 +144,18 @@ class ArchiveHistory:
         return newest_head(self.heads)
 
     @property
-    def seen_us(self) -> int:
+    def seen_us(self) -> SteadyUs:
         """The steady time at which an agent last saw the cluster."""
         head = self.head
         return max([head.seen_us, head.begun_us, head.resumed_us, *[each.steady_us for each in self.snapshots[-1:]]])
 
     @property
-    def begun_us(self) -> int:
+    def begun_us(self) -> SteadyUs:
         """The steady time at which the history began. For format 1, that of its oldest snapshot."""
         return self.head.begun_us or min([self.seen_us, *[each.steady_us for each in self.snapshots]])
 
     @property
-    def steady_us(self) -> int:
+    def steady_us(self) -> SteadyUs:
         """The latest steady time."""
         return max([self.seen_us, *[each.steady_us for each in self.heads]])
 
@@ -323,7 +324,7 @@ class ArchiveHistory:
                 found.append(Gap(before.last + 1, after.first - 1, before.end_us, after.start_us, reason))
         if windows and (newest := self.revision) > windows[-1].last:
             reason = COMPACTED if self.heads and not self.head.snapshot else MISSING
-            found.append(Gap(windows[-1].last + 1, newest, windows[-1].end_us, 0, reason))
+            found.append(Gap(windows[-1].last + 1, newest, windows[-1].end_us, NO_WALL, reason))
         return found
 
     def _why_apart(self, before: Window, after: Window) -> str:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from quorate.ops.backup.host import Host
 from quorate.ops.backup.objects import SECOND_US, show_duration, show_time
+from quorate.ops.backup.times import SteadyUs, WallUs
 
 TOLERANCE_US: Final = 2 * SECOND_US  # times that differ by less count as the same
 DOWNTIME_US: Final = 60 * SECOND_US  # a shorter pause between two agents is not recorded
@@ -20,17 +21,17 @@ JUMPS_MAX: Final = 64
 class Instant(NamedTuple):
     """A moment by both clocks."""
 
-    wall_us: int
-    steady_us: int
+    wall_us: WallUs
+    steady_us: SteadyUs
 
 
 class Jump(NamedTuple):
     """A discontinuity of the wall clock. Changes after `revision` have times from `after_us` on."""
 
     revision: int
-    before_us: int
-    after_us: int
-    steady_us: int
+    before_us: WallUs
+    after_us: WallUs
+    steady_us: SteadyUs
     is_step: bool  # false for a jump forward between two agents, which is usually downtime
 
     @property
@@ -52,7 +53,7 @@ class Clock:
     def __init__(self, host: Host, last: Instant, jumps: list[Jump], revision: int) -> None:
         """Continue after `last`, the previous writer's last reading. Its fields are 0 if they are unknown."""
         self._host = host
-        self._offset_us = (last.steady_us or self._host.now_us()) + 1 - self._monotonic_us()
+        self._offset_us = SteadyUs((last.steady_us or self._host.now_us()) + 1 - self._monotonic_us())
         self._last = self._sample()
         self.jumps = [each._replace(revision=min(each.revision, revision)) for each in jumps]
         passed_us = self._last.wall_us - last.wall_us
@@ -68,13 +69,13 @@ class Clock:
         self._last = now
         return now
 
-    def steady_at(self, wall_us: int) -> int:
+    def steady_at(self, wall_us: WallUs) -> SteadyUs:
         """Convert a time of the previous writer. If its clock had been set back, the time before that jump counts."""
         now = self._last
         passed = [each.before_us for each in self.jumps if each.after_us <= wall_us < each.before_us <= now.wall_us]
         return now.steady_us - max(now.wall_us - max([wall_us, *passed]), 0)
 
-    def advance_to(self, steady_us: int) -> int:
+    def advance_to(self, steady_us: SteadyUs) -> int:
         """Catch up with a writer that was running during a part of this archive's downtime. Return the difference."""
         ahead_us = max(steady_us - self._sample().steady_us, 0)
         self._offset_us += ahead_us
@@ -88,7 +89,7 @@ class Clock:
         while True:  # a pause of the process between the two readings would look like a jump
             before_us, wall_us = self._monotonic_us(), self._host.now_us()
             if self._monotonic_us() - before_us < TOLERANCE_US // 4:
-                return Instant(wall_us, before_us + self._offset_us)
+                return Instant(wall_us, self._offset_us + before_us)
 
     def _add(self, jump: Jump) -> None:
         jumps = [*self.jumps, jump]

@@ -14,6 +14,7 @@ from typing import IO, Final, NamedTuple
 
 from quorate.base.protowire import FieldScanner
 from quorate.mvcc.record import decode_event, record_fields
+from quorate.ops.backup.times import WallUs
 
 HEADER: Final = 1  # the first frame; JSON
 EVENTS: Final = 2  # whole revisions up to `revision`, as the `events` fields of an etcdserverpb.WatchResponse
@@ -31,7 +32,7 @@ class Frame(NamedTuple):
     """One record of a segment."""
 
     kind: int
-    time_us: int
+    time_us: WallUs
     revision: int
     payload: bytes = b""
 

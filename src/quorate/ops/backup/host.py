@@ -18,12 +18,13 @@ from contextlib import suppress
 
 from quorate.client.process import Arguments, T, in_thread
 from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.times import WallUs
 
 
 class Host:
     """The real machine."""
 
-    def now_us(self) -> int:
+    def now_us(self) -> WallUs:
         """Read the wall clock."""
         return now_us()
 

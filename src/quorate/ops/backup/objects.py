@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from quorate.ops.backup.times import SteadyUs, WallUs
+
 SECOND_US: Final = 1_000_000
 HOUR_US: Final = 3600 * SECOND_US
 DAY_US: Final = 24 * HOUR_US
@@ -45,8 +47,8 @@ class Snapshot:
     """A full snapshot. Snapshots sort from the oldest state to the newest."""
 
     revision: int
-    steady_us: int
-    time_us: int
+    steady_us: SteadyUs
+    time_us: WallUs
     name: str
     reason: str  # why the agent took it
     writer: str
@@ -58,9 +60,9 @@ class Segment:
     """The changes of revisions `first` to `last`. If it has only lease or other records, `last` is `first` - 1."""
 
     first: int
-    start_us: int
+    start_us: WallUs
     last: int
-    end_us: int
+    end_us: WallUs
     name: str
     writer: str
     size: int
@@ -84,7 +86,7 @@ def parse_name(name: str, size: int = 0) -> Snapshot | Segment | None:
         if found := _SNAPSHOT.fullmatch(name):
             revision, taken, reason, steady, writer = found.groups()
             time_us = _parse_time(taken)
-            return Snapshot(int(revision), int(steady or time_us), time_us, name, reason, writer, size)
+            return Snapshot(int(revision), SteadyUs(steady or time_us), time_us, name, reason, writer, size)
     except ValueError:
         pass
     return None
@@ -133,9 +135,9 @@ def history_cluster(name: str) -> int:
     return int(name.partition("-")[2], 16)
 
 
-def now_us() -> int:
+def now_us() -> WallUs:
     """Return the current time."""
-    return time.time_ns() // 1000
+    return WallUs(time.time_ns() // 1000)
 
 
 def to_datetime(time_us: int) -> datetime:
@@ -174,5 +176,5 @@ def _format_time(time_us: int) -> str:
     return to_datetime(time_us).strftime("%Y%m%dT%H%M%S.%fZ")
 
 
-def _parse_time(text: str) -> int:
-    return from_datetime(datetime.fromisoformat(text))
+def _parse_time(text: str) -> WallUs:
+    return WallUs(from_datetime(datetime.fromisoformat(text)))

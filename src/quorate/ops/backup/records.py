@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from quorate.ops.backup.clock import Jump
 from quorate.ops.backup.errors import ArchiveError, DamagedError
 from quorate.ops.backup.objects import HOUR_US, Segment, Snapshot, show_duration, show_time, snapshot_named
+from quorate.ops.backup.times import NO_STEADY, NO_WALL, SteadyUs, WallUs
 
 FORMAT: Final = 2
 WRITERS: Final = "writers"
@@ -33,8 +34,8 @@ class RaftMark(NamedTuple):
 class Period(NamedTuple):
     """A period by the wall clock."""
 
-    start_us: int
-    end_us: int
+    start_us: WallUs
+    end_us: WallUs
 
 
 class StateHash(NamedTuple):
@@ -50,7 +51,7 @@ class Head:
 
     writer: str = ""
     agent: str = ""  # the host or member, for people
-    time_us: int = 0  # the archive has all writes that were acknowledged before this time
+    time_us: WallUs = NO_WALL  # the archive has all writes that were acknowledged before this time
     revision: int = 0  # the last revision that was uploaded
     change_hash: str = ""  # identifies the changes of that revision; see `agent.continuity`
     raft: RaftMark = field(default_factory=RaftMark)
@@ -59,27 +60,27 @@ class Head:
     database_bytes: int = 0  # the size of that snapshot before compression
     change_bytes: int = 0  # the size of the changes since, before compression
     auth: str = ""  # identifies the users and roles in that snapshot
-    auth_snapshot_us: int = 0  # the steady time of the last snapshot that a change of users or roles has caused
-    window_start_us: int = 0  # when the newest restorable window begins
-    gap_start_us: int = 0  # `time_us` before the latest gap
+    auth_snapshot_us: SteadyUs = NO_STEADY  # of the last snapshot that a change of users or roles has caused
+    window_start_us: WallUs = NO_WALL  # when the newest restorable window begins
+    gap_start_us: WallUs = NO_WALL  # `time_us` before the latest gap
     unobserved_us: list[Period] = field(default_factory=list)  # the latest periods whose changes have no times
     recipients: list[str] = field(default_factory=list)
     new_recipients: bool = False  # `snapshot` is encrypted to other recipients
     stopped: bool = False  # the agent has stopped, so another need not wait to take over
     keep: str = ""  # the retention policy
-    verified_us: int = 0  # when a verification last succeeded
+    verified_us: WallUs = NO_WALL  # when a verification last succeeded
     verified_revision: int = 0
     verify_error: str = ""  # why the latest verification failed, if it did
     history_id: str = ""  # the cluster's, if a member has reported it; see `agent.continuity`
-    steady_us: int = 0  # the steady time at which this head was written
-    clock_us: int = 0  # the agent's wall clock at `steady_us`
-    seen_us: int = 0  # the steady time at `time_us`
-    begun_us: int = 0  # the steady time at which the history began
-    resumed_us: int = 0  # the steady time at which it was last continued after another history had been written
+    steady_us: SteadyUs = NO_STEADY  # when this head was written
+    clock_us: WallUs = NO_WALL  # the agent's wall clock at `steady_us`
+    seen_us: SteadyUs = NO_STEADY  # the steady time at `time_us`
+    begun_us: SteadyUs = NO_STEADY  # when the history began
+    resumed_us: SteadyUs = NO_STEADY  # when it was last continued after another history had been written
     jumps: list[Jump] = field(default_factory=list)
     gap_revisions: list[int] = field(default_factory=list)  # the last revision before each of the latest gaps
     snapshot_interval_us: int = HOUR_US
-    snapshot_due_us: int = 0  # the steady time since which a snapshot is due, or 0
+    snapshot_due_us: SteadyUs = NO_STEADY  # since when a snapshot is due, or 0
     failures: dict[str, str] = field(default_factory=dict)  # the error of each activity that is failing
     damage: list[str] = field(default_factory=list)  # what the agent's last look at the listing has found
     compared: str = ""  # the newest snapshot that needs no comparison with an earlier one; see `agent.maintenance`
@@ -94,7 +95,8 @@ class Head:
         self.unobserved_us = [Period(*each) for each in self.unobserved_us]
         self.jumps = [Jump(*each) for each in self.jumps]
         if not self.steady_us:  # format 1 has only the wall clock
-            self.steady_us = self.clock_us = self.seen_us = self.time_us
+            self.clock_us = self.time_us
+            self.steady_us = self.seen_us = SteadyUs(self.time_us)
 
     def is_at(self, address: str) -> bool:
         """Return whether a member of the writer's cluster may have an address. Either side may be unknown."""
@@ -115,7 +117,7 @@ class Horizon:
     base: str = ""
     kept: list[str] = field(default_factory=list)  # all snapshots that should exist, whether or not they do
     kept_changes: dict[str, list[int]] = field(default_factory=dict)  # by snapshot: a first and a last revision
-    until_us: dict[str, int] = field(default_factory=dict)  # by snapshot: until when its state was the current one
+    until_us: dict[str, WallUs] = field(default_factory=dict)  # by snapshot: until when its state was the current one
     corrupt: list[str] = field(default_factory=list)  # the snapshots in `kept` that were found to be corrupt
 
     @cached_property
@@ -144,10 +146,10 @@ class RefusedCluster:
     cluster_id: str = ""
     history_id: str = ""
     revision: int = 0
-    time_us: int = 0
+    time_us: WallUs = NO_WALL
     agent: str = ""
     address: str = ""  # of the member that the agent asked
-    seen_us: int = 0  # that of the history's head
+    seen_us: SteadyUs = NO_STEADY  # that of the history's head
     is_concurrent: bool = False  # the history's own cluster went on meanwhile, so this one has not taken its place
 
     def __str__(self) -> str:
@@ -163,7 +165,7 @@ class Disagreement:
 
     snapshot: str = ""
     revision: int = 0  # at which they differ; 0 if the record is corrupt
-    time_us: int = 0
+    time_us: WallUs = NO_WALL
     agent: str = ""
 
     def __str__(self) -> str:
@@ -180,7 +182,7 @@ class Split:
     """Two writers of one history, which the record's name has, follow clusters with different data."""
 
     revision: int = 0  # of the cluster whose agent has noticed it
-    time_us: int = 0
+    time_us: WallUs = NO_WALL
     agent: str = ""
 
 
@@ -189,7 +191,7 @@ class Acknowledgement:
     """A person has dealt with some findings."""
 
     names: list[str] = field(default_factory=list)  # of disagreements, of lost snapshots, and of a split's chosen side
-    time_us: int = 0
+    time_us: WallUs = NO_WALL
 
 
 Record = TypeVar("Record", Head, Horizon, RefusedCluster, Disagreement, Split, Acknowledgement)

@@ -11,6 +11,7 @@ from quorate.ops.backup import codec
 from quorate.ops.backup.objects import CHANGES, ENCRYPTED, FOREVER, SEGMENT, Segment, parse_name
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Entry, Store
+from quorate.ops.backup.times import NO_WALL, WallUs
 
 RUN_SEGMENTS: Final = 1000
 LISTERS: Final = 10  # each holds about 3 MB
@@ -24,7 +25,7 @@ class Run:
 
     first: int
     last: int
-    end_us: int
+    end_us: WallUs
     count: int
     size: int
     unencrypted: int
@@ -63,7 +64,7 @@ def _pack(first: int, last: int, furthest: str, entries: list[Entry | Segment]) 
     return Run(
         first,
         last,
-        end.end_us if isinstance(end, Segment) else 0,
+        end.end_us if isinstance(end, Segment) else NO_WALL,
         len(entries),
         sum(each.size for each in entries),
         len(entries) - text.count(ENCRYPTED),

@@ -14,10 +14,11 @@ from typing import Final, NamedTuple
 from quorate.ops.backup.catalog import ArchiveHistory, Window
 from quorate.ops.backup.clock import TOLERANCE_US, Jump
 from quorate.ops.backup.objects import DAY_US, FOREVER, Segment
+from quorate.ops.backup.times import NO_STEADY, SteadyUs, WallUs
 
 SUSPECT_US: Final = 7 * DAY_US  # a clock that is not set again for this long is taken to be right
-_BEGINNING: Final = Jump(0, -FOREVER, -FOREVER, 0, is_step=False)
-_END: Final = Jump(FOREVER, FOREVER, FOREVER, FOREVER, is_step=False)
+_BEGINNING: Final = Jump(0, WallUs(-FOREVER), WallUs(-FOREVER), NO_STEADY, is_step=False)
+_END: Final = Jump(FOREVER, WallUs(FOREVER), WallUs(FOREVER), SteadyUs(FOREVER), is_step=False)
 
 
 class Epoch(NamedTuple):

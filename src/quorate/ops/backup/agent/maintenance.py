@@ -42,6 +42,7 @@ from quorate.ops.backup.runs import runs_of
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import Store, open_store
 from quorate.ops.backup.target import Point
+from quorate.ops.backup.times import NO_WALL, SteadyUs, WallUs
 
 MODULE: Final = "quorate.ops.backup.agent.maintenance"
 NICENESS: Final = 15
@@ -65,7 +66,7 @@ class Job:
     revision: int
     hash: int | None  # None if the cluster has compacted that revision
     compact_revision: int
-    steady_us: int
+    steady_us: SteadyUs
     identities: list[str]
     recent: list[str] = field(default_factory=list)  # the objects that a listing may still lack
     survey: bool  # also list all segments, to find the missing ones
@@ -85,7 +86,7 @@ class Outcome:
     state_hash: int = 0  # at the job's revision
     prune_error: str = ""
     deleted: int = 0
-    kept_since_us: int = 0
+    kept_since_us: WallUs = NO_WALL
     kept: list[str] = field(default_factory=list)
     damage: list[str] | None = None  # what the survey has found
     segments: int = 0  # how many it has listed
@@ -125,7 +126,7 @@ def run_job(job: Job, store: Store | None = None) -> Outcome:
         pruned = prune(archive, history, parse_policy(job.keep), Instant(archive.store.host.now_us(), job.steady_us))
         outcome.kept = read_horizon(archive.store, job.history, []).kept
         outcome.deleted = pruned.snapshots + pruned.segments
-        outcome.kept_since_us = pruned.base.time_us if pruned.base else 0
+        outcome.kept_since_us = pruned.base.time_us if pruned.base else NO_WALL
     except ReplacedError:  # the uploads report that, unless another agent has only pruned the snapshot
         pass
     except ArchiveError as error:

@@ -18,6 +18,7 @@ from quorate.ops.backup.agent.writer import AUTH_ENABLED, Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster
 from quorate.ops.backup.records import RaftMark
+from quorate.ops.backup.times import WallUs
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.metrics import Metrics
@@ -71,7 +72,7 @@ class Observer:
         self._list_at_s = 0.0
         self._history_at_s = self._host.monotonic() + HISTORY_POLL_S
         self._in_sync = False  # whether the archive has no lease that `_leases` lacks
-        self._lookups: dict[int, tuple[int, int]] = {}  # for each new lease, the time and revision that showed it
+        self._lookups: dict[int, tuple[WallUs, int]] = {}  # for each new lease, when and at which revision it was seen
         self._has_lookups = asyncio.Event()
         self.idle = asyncio.Event()  # set while no lookup is pending
         self.idle.set()

@@ -25,6 +25,7 @@ from quorate.ops.backup.host import Host
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.backup.records import StateHash
+from quorate.ops.backup.times import NO_STEADY
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
@@ -80,7 +81,7 @@ class Upkeep:
         writer, head = self._writer, self._writer.head
         if not (reason := self._snapshot_reason(auth)):
             if auth:  # the reason for a failed snapshot may be gone
-                head.snapshot_due_us = 0
+                head.snapshot_due_us = NO_STEADY
                 self._report("take a snapshot", None)
             return ""
         head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us

@@ -36,6 +36,7 @@ from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
+from quorate.ops.backup.times import NO_STEADY, SteadyUs, WallUs
 
 SEGMENT_BYTES: Final = 4 << 20  # a segment this large is uploaded at once, and the watch waits while the next is full
 FRAME_OVERHEAD: Final = 200  # the memory of a frame besides its payload
@@ -56,7 +57,7 @@ class _Batch:
     size: int = 0
     frames: list[Frame] = field(default_factory=list)
     unobserved: Period | None = None
-    times_us: tuple[int, ...] = ()  # the first and the last
+    times_us: tuple[WallUs, ...] = ()  # the first and the last
     after_gap: bool = False
     packed: tuple[str, bytes] | None = None  # the name, and the bytes to store
 
@@ -170,7 +171,8 @@ class Writer:
         """Record an uploaded snapshot, with its size before compression."""
         head = self.head
         head.window_start_us = head.window_start_us if head.snapshot else snapshot.time_us
-        head.snapshot, head.database_bytes, head.new_recipients, head.snapshot_due_us = snapshot.name, size, False, 0
+        head.snapshot, head.database_bytes, head.new_recipients = snapshot.name, size, False
+        head.snapshot_due_us = NO_STEADY
         head.compared = head.compared or snapshot.name
         self.kept = [*self.kept, snapshot.name]
         self._keys[snapshot.name], self._next_key = self._next_key, ""
@@ -186,7 +188,7 @@ class Writer:
         start_us = self.now().steady_us
         later = journal.list_records(self.store, self.history, journal.HEADS, start_us)
         for each in await self.host.in_thread(list, later):
-            self._current_us += self.clock.advance_to(each.number)
+            self._current_us += self.clock.advance_to(SteadyUs(each.number))
         names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
         names = [each for each in names if each != self.store.anchor]  # an old one, if reads have been failing
         if names and start_us >= self._delete_at_us:
@@ -236,7 +238,7 @@ class Writer:
         is_recent = abs(now_us - frame.time_us) <= TOLERANCE_US  # otherwise it may be from before a jump of the clock
         self._append(frame, frame.time_us if is_recent else now_us)
 
-    def _append(self, frame: Frame, time_us: int) -> None:
+    def _append(self, frame: Frame, time_us: WallUs) -> None:
         times_us = (*self._open.times_us, time_us)
         self._open.times_us = min(times_us), max(times_us)
         self._open.frames.append(frame)

@@ -26,6 +26,7 @@ from quorate.ops.backup.objects import Segment, Snapshot, objects_named, parse_n
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.runs import NEAR_REVISIONS, entries_between, start_for
 from quorate.ops.backup.store import Store
+from quorate.ops.backup.times import SteadyUs, WallUs
 
 UNKNOWN_IDS: Final = frozenset(["", "0-0000000000000000"])  # all migrated clusters can have the second history ID
 OLD_HEADS_LISTED: Final = 1000  # a locked bucket can keep millions
@@ -46,7 +47,7 @@ class Lineage:
         return any(type(each) is type(item) and _end_of(item) <= _end_of(each) for each in self.inherited)
 
     @property
-    def begun_us(self) -> int:
+    def begun_us(self) -> SteadyUs:
         """When the first writer began the history. 0 in format 1."""
         return self.heads[0].begun_us
 
@@ -57,7 +58,9 @@ class Lineage:
 
     def began_with(self, head: Head) -> bool:
         """Return whether a head has this lineage's beginning. After format 1, that is the time of a snapshot."""
-        return any(head.begun_us == h.begun_us if h.begun_us else head.begun_us <= h.time_us for h in self.heads)
+        return any(
+            head.begun_us == h.begun_us if h.begun_us else WallUs(head.begun_us) <= h.time_us for h in self.heads
+        )
 
     def has_cluster_of(self, other: Lineage) -> bool:
         """Return whether two lineages share a history ID or a change, or come from agents that started together."""
@@ -149,14 +152,15 @@ def _began_behind(
             seen.append((segment.writer, segment.last, segment.end_us))
             if segment.writer in later.writers:
                 own.append(segment.first - 1)
+    begun_us = WallUs(later.begun_us)  # in a store of its own, its steady time has started from the wall clock
     for earlier in lineages:
         if earlier.begun_us + TOLERANCE_US >= later.begun_us:
             continue
-        before = [r for writer, r, time_us in seen if writer in earlier.writers and time_us < later.begun_us]
+        before = [r for writer, r, time_us in seen if writer in earlier.writers and time_us < begun_us]
         if min(own) >= max(before, default=0):
             continue
         # With a wrong clock, one cluster can have had both lineages in the opposite order, or at the same time.
-        is_order_doubtful = max(own) <= min(before) or earlier.tip.clock_us > later.begun_us
+        is_order_doubtful = max(own) <= min(before) or earlier.tip.clock_us > begun_us
         if not (is_order_doubtful and earlier.has_cluster_of(later)):
             return f"the revision went back from {max(before)} to {min(own)}"
     return ""
