@@ -19,6 +19,7 @@ from quorate.wire.web import Field, HttpReply, HttpRequest
 
 PATH: Final = "/auto-membership"
 TIMEOUT_NS: Final = 2 * SECOND
+GATE_NS: Final = 1 * SECOND  # a start waits no longer for the first check for an original or a twin
 CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it was last heard of
 REPORT_BYTES_MAX: Final = 256 << 10
 _JSON: Final[list[Field]] = [(b"Content-Type", b"application/json")]

@@ -2,21 +2,24 @@
 
 Every member with peers asks its own registered URLs, with or without --auto-membership, because a copy of a data
 directory must not act under the ID of the original. The rest needs the setting: a member that has moved announces that,
-and those who hear of it dial the new addresses and, as the leader, correct the member list.
+and those who hear of it dial the new addresses and, as the leader, correct the member list. A sole voter also
+looks for `twins`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from quorate.auto_membership import addresses
 from quorate.auto_membership.admission import Admission
-from quorate.auto_membership.calls import Contacts, ask_all, serve_report
+from quorate.auto_membership.calls import GATE_NS, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import Listed, Reports, parse_listed
 from quorate.auto_membership.report import RUNNING, PeerReport
 from quorate.auto_membership.state import StateFile
+from quorate.auto_membership.twins import Twins
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member, format_initial_cluster, hex_id
@@ -33,7 +36,6 @@ STEP_NS: Final = 1 * SECOND
 REPLAY_POLL_NS: Final = 5 * MILLISECOND
 UNCONFIRMED_NS: Final = 5 * SECOND  # between checks while the registered URLs do not lead to this process
 CONFIRMED_NS: Final = 60 * SECOND
-GATE_NS: Final = 1 * SECOND  # a member that advertises its registered URLs waits no longer for the first check
 CALLER: Final = "auto_membership/presence.py"
 
 
@@ -84,6 +86,7 @@ class Presence(HttpHandler):
             RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id
         )
         self._own.token = server.loop.random_bits(63) + 1
+        self._twins = None if file is None else Twins(server, gate.dialer, self._own, self._listed, self._stay_out)
         self._movers = Contacts(server.loop)
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
@@ -95,6 +98,13 @@ class Presence(HttpHandler):
         if self._admission is not None:
             self._admission.start()
         self._begin_after(self._server.node.raft.log.committed)
+
+    def when_checked(self, then: Callable[[], None]) -> None:
+        """Call back when the member may serve clients."""
+        if self._twins is None:
+            then()
+        else:
+            self._twins.when_checked(then)
 
     def _begin_after(self, index: int) -> None:
         """Wait for the replay of the WAL, which can change the member list, as after --force-new-cluster."""
@@ -109,6 +119,8 @@ class Presence(HttpHandler):
             self._follow(self._decide_moves(self._file, {}))
         if self._registered() == self._own.peer_urls:
             server.loop.later(GATE_NS, self._gate.open)
+        if self._twins is not None:
+            self._twins.start()
         self._step()
 
     # -- The peer port
@@ -121,8 +133,9 @@ class Presence(HttpHandler):
         server = self._server
         if server.state.phase == STOPPED:  # a successor may have its files already
             return None
-        if self._admission is None:
+        if self._admission is None or self._twins is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
+        self._twins.asked_by(caller)
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
         note: str | None = "the cluster is moving to new addresses"
@@ -135,6 +148,7 @@ class Presence(HttpHandler):
             leading=server.raft.leading,
             ready=server.members.published,
             caller_removed=caller.member_id in server.cluster.removed,
+            standing=self._twins.standing(),
             shuns=self._own.rolling or bool(self._abandoned()),
             database_bytes=server.backend.size(),
         )
@@ -181,7 +195,8 @@ class Presence(HttpHandler):
         registered = self._urls_to_ask().get(self._own.member_id, [])
         if all(url in reports for url in registered):
             if addresses.is_copy(self._own, registered, reports):
-                self._stay_out(registered)
+                member_id = hex_id(self._own.member_id)
+                self._stay_out(f"another process answers as member {member_id} at {','.join(registered)}")
                 return
             pause_ns = CONFIRMED_NS if addresses.leads_to(self._own, registered, reports) else UNCONFIRMED_NS
             self._checked, self._due_ns = registered, self._server.loop.monotonic_ns() + pause_ns
@@ -197,8 +212,7 @@ class Presence(HttpHandler):
             self._gate.open()
             self._server.loop.later(STEP_NS, self._step)
 
-    def _stay_out(self, registered: list[str]) -> None:
-        found = f"another process answers as member {hex_id(self._own.member_id)} at {','.join(registered)}"
+    def _stay_out(self, found: str) -> None:
         try:
             self._quarantine.write(COPY, found)
         except OSError as error:

@@ -18,6 +18,11 @@ DAMAGED: Final = "damaged"  # its files are damaged, or were reverted to an earl
 COPY: Final = "copy"
 SILENT: Final = "silent"  # never sent: it stands for a missing response
 
+# The standing of a running member towards a twin.
+KEEPS: Final = "keeps"  # it never yields
+MAY_YIELD: Final = "may-yield"
+UNDECIDED: Final = "undecided"  # it does not yield now, but no twin can rely on that
+
 URLS_MAX: Final = 64
 _Record = TypeVar("_Record")
 
@@ -70,6 +75,9 @@ class PeerReport:
 
     rolling: bool = False
     """Whether it knows that its move is a rolling one."""
+
+    standing: str = KEEPS
+    """The default stands for the releases up to 0.4.0, and for a member without --auto-membership."""
 
     shuns: bool = False
     """Only a leader of the release 0.2.0 reads this. It registers the URLs of a moved majority once all have set it."""

@@ -119,6 +119,11 @@ FAMILIES = {
         "The total number of WAL fsyncs. The 'where' label is inline (ended while the loop waited) or worker.",
     ),
     "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
+    "quorate_server_twins": (
+        "gauge",
+        "The number of other processes that answer with this member's cluster ID and member ID. Above 0 for more "
+        "than a minute, the cluster is split. It needs --auto-membership.",
+    ),
     "quorate_volume_free_bytes": (
         "gauge",
         "The space that the member may still use on a volume. The 'volume' label is data, or wal if that is separate.",
@@ -274,6 +279,7 @@ class Metrics:
             out.add("etcd_server_feature_enabled", int(enabled), (("name", name), ("stage", stage)))
         for name in sorted(set(NAMES.values())):
             out.add("quorate_server_state", int(name == NAMES[self.server.state.value]), (("state", name),))
+        out.add("quorate_server_twins", self.server.stats.twins)
         out.add("etcd_server_health_success", self.health.success)
         out.add("etcd_server_health_failures", self.health.failures)
         for (kind, name), result in sorted(self.health.results.items()):

@@ -1,7 +1,7 @@
 """Assembles a member, takes it through its phases (`server.shared.state`), and says which of its parts may fail.
 
     start:  wait for automatic membership -> directories, db, WAL -> Server -> services -> serve peers
-            -> publish the member's attributes -> enable authentication -> serve clients -> ready
+            -> publish the member's attributes -> enable authentication -> look for a twin -> serve clients -> ready
     stop:   drain clients -> archive the last writes -> the server finishes its iteration, commits and closes
 
 As in etcd, clients can connect before the member is ready, but get no response until then. The exception is a member
@@ -14,7 +14,7 @@ that restarts and finds no leader (`server.cluster.readiness`).
     one of OPTIONAL_PARTS                                 that part restarts with fresh state, after a backoff
     anything else                                         the member stops
 
-Nothing that protects data is optional: not authentication, the history guard, the check for a copy of the member, or
+Nothing that protects data is optional: not authentication, the history guard, the checks for a copy and a twin, or
 the status that keeps a member from serving data that is in doubt.
 """
 
@@ -180,11 +180,14 @@ class Assembly:
             host.serve_peers(network, PeerHandler(self._loop, host.disk, host.log, network, host.config.snap_dir, web))
         if host.root_password:
             server.members.call_when_published(RootUser(server, host.root_password).start)
-        server.readiness.on_ready = partial(self._ready, server)
+        ready = partial(self._ready, server)
+        server.readiness.on_ready = ready if self._peers is None else partial(self._peers[1].when_checked, ready)
         if self.state.phase == SERVING:  # a sole member may be ready already
-            self._ready(server)
+            server.readiness.on_ready()
 
     def _ready(self, server: Server) -> None:
+        if self.state.phase != SERVING:  # it began to stop during the check
+            return
         self._host.log.info("embed/serve.go", "ready to serve client requests")
         if not server.readiness.opened_ports:
             self._host.serve_clients()

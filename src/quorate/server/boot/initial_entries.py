@@ -34,7 +34,7 @@ def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, 
     if snapshot is not None:
         votes |= dict.fromkeys(snapshot.conf_state.learners, False)
         votes |= dict.fromkeys(snapshot.conf_state.voters, True)
-    for change in _changes(entries):
+    for change in conf_changes(entries):
         if change.type in (ADD_NODE, ADD_LEARNER_NODE):
             votes[change.node_id] = change.type == ADD_NODE
         elif change.type == REMOVE_NODE:
@@ -45,10 +45,11 @@ def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, 
 
 def removes(entries: list[Entry], member_id: int) -> bool:
     """Return whether any of the entries removes a member."""
-    return any(change.type == REMOVE_NODE and change.node_id == member_id for change in _changes(entries))
+    return any(change.type == REMOVE_NODE and change.node_id == member_id for change in conf_changes(entries))
 
 
-def _changes(entries: list[Entry]) -> list[ConfChange]:
+def conf_changes(entries: list[Entry]) -> list[ConfChange]:
+    """Return the configuration changes among the entries. Raises CorruptError."""
     found = []
     for entry in entries:
         if entry.type != ENTRY_CONF_CHANGE:

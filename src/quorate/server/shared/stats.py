@@ -27,6 +27,7 @@ class ServerStats:
         self.lease_expired_total = 0
         self.learner_promote_successes = 0
         self.heartbeat_send_failures_total = 0
+        self.twins = 0
         self.turns_total = 0
         self.entries_total = 0
         self.syncs_inline_total = 0
