@@ -192,4 +192,15 @@ VOLUMES: Final = (
         _seeds(1, "move"),
         _ADDRESSES, "return parked[0] if parked else None", "return None",
     ),
+    # -- Twins
+    one_edit(
+        "twin-with-writes-yields", "A twin yields although it has taken writes.",
+        _seeds(1, "twins"),
+        "auto_membership/writes.py", "return parsed.kind not in _NOT_WRITES", "return False",
+    ),
+    one_edit(
+        "twin-serves-before-asking", "A twin takes writes before it has asked its peers.",
+        Suite("tests/sim/test_twins.py -k slow_response"),
+        "auto_membership/twins.py", "if self._held is None or self.standing() == KEEPS:", "if True:",
+    ),
 )  # fmt: skip

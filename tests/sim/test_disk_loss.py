@@ -25,7 +25,7 @@ def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
     return run
 
 
-@pytest.mark.parametrize("seed", [*range(1, 7), 100636, 102171])
+@pytest.mark.parametrize("seed", [*range(1, 7), 10, 100636, 102171])
 def test_random_faults_violate_no_invariant(seed: int) -> None:
     make_run(LossPlan(seed)).run()
 

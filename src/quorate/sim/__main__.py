@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count, islice
 
-from quorate.sim.disk_loss.plan import FAULTS, VOLUME_FAULTS, LossPlan
+from quorate.sim.disk_loss.plan import FAULTS, TWINS, VOLUME_FAULTS, LossPlan
 from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.disk_loss.volume_run import make_run
 from quorate.sim.harm.verdict import judge
@@ -159,7 +159,7 @@ def main(arguments: list[str] | None = None) -> int:
         "--faults",
         default="",
         help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}; for disk-loss: {', '.join(FAULTS)}"
-        f"; or, for its bad volumes: {', '.join(VOLUME_FAULTS)}",
+        f"; or, for its bad volumes: {', '.join(VOLUME_FAULTS)}; or {TWINS}",
     )
     parser.add_argument(
         "--without",

@@ -1,5 +1,6 @@
 """The disk-loss scenario: members lose their disks at any moment, with and without --auto-membership.
-In every third seed, volumes are damaged, reverted, copied or moved instead.
+In every third seed, volumes are damaged, reverted, copied or moved instead. In every tenth, a restore without member
+flags makes twins.
 
     python -m quorate.sim --scenario disk-loss --seeds 1..1000
 
@@ -17,6 +18,8 @@ A run can have several clusters and histories, so it has its own checks instead 
 - With bad volumes, no repair deletes or changes a file, or moves one before the ID is removed. Different data is
   reported, and a diverged member keeps its data. With one bad volume of three or more, no healthy member is stopped or
   replaced, and the cluster becomes whole unless it reports a copy or a difference.
+- Twins never all yield. One that has taken a write or has a peer never yields, and one that yields keeps its files and
+  stays out. Twins that go on serving report each other. Without other faults, only one of them takes writes.
 
 Limits:
 
@@ -29,5 +32,5 @@ Limits:
 
 Reading order: `plan` (the seed's settings), `ledger` (what each disk holds, and the safety checks), `site` (the state
 that machines share), `archive` (backups), `machine` (a member's process), `repair` (the operator, and the liveness
-check), `run` (the faults and the phases), `files` and `volume_run` (the same for bad volumes).
+check), `run` (the faults and the phases), `files` and `volume_run` (the same for bad volumes), and `twin_run`.
 """

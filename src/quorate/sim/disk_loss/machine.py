@@ -78,6 +78,9 @@ class _Host(SimHost):
         super().attach(server, components, services)
         self.node.booted(server)
 
+    def ready(self) -> None:
+        self.node.ready_start = self.node.starts
+
 
 class Machine(Node):
     """A name and a peer URL, across restarts and disks."""
@@ -94,6 +97,7 @@ class Machine(Node):
         self.advertised: list[str] = []  # its peer URLs, if they are not those of --initial-cluster
         self.cut_in_boot = False  # the power fails while the next server starts
         self.down_until_ns = 0
+        self.ready_start = 0  # the latest of its `starts` that has served clients
         self.options = BootstrapOptions()
         self._archive: Archive | None = None
         self._config = site.plan.server_config(member_name or name)

@@ -21,11 +21,18 @@ VOLUME_FAULTS: Final = (
 )  # fmt: skip
 """The kinds that `volume_run` implements. A run has only these, or none of them."""
 
+TWINS: Final = "twins"
+"""The fault of `twin_run`. A run that has it has no other."""
+
 _KINDS_OF_RUNS: Final = 3
+_TWINS_EVERY: Final = 10
 
 
 class LossPlan(Plan):
-    """The decisions of one seed. Seeds take turns: no --auto-membership, lost disks, and bad volumes."""
+    """The decisions of one seed. Seeds take turns: no --auto-membership, lost disks, and bad volumes.
+
+    Every tenth seed has twins instead.
+    """
 
     def __init__(self, seed: int, members: int = 0) -> None:
         rng = random.Random(f"{seed}/disk-loss")
@@ -48,6 +55,8 @@ class LossPlan(Plan):
         self.calm = rng.random() < 0.4  # no crash, pause or partition follows the bad volumes
         if seed % _KINDS_OF_RUNS == 2:
             self.faults = list(VOLUME_FAULTS)
+        if seed % _TWINS_EVERY == 0:
+            self.faults = [TWINS]
 
     def has_bad_volumes(self) -> bool:
         return any(fault in VOLUME_FAULTS for fault in self.faults)

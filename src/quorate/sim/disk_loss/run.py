@@ -33,9 +33,11 @@ _FINAL_WRITES: Final = 10
 class LossRun(Site):
     """One run."""
 
+    machine_type = Machine
+
     def __init__(self, plan: LossPlan) -> None:
         super().__init__(plan)
-        self.machines = [Machine(self, f"n{number + 1}") for number in range(plan.members)]
+        self.machines = [self.machine_type(self, f"n{number + 1}") for number in range(plan.members)]
         self.injected: dict[str, int] = {}
         self._rng = self.stream("faults")
         self._operator = Repair(self, self.machines)

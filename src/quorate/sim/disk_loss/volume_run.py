@@ -22,9 +22,10 @@ from quorate.server.history.quarantine import DIVERGED
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import Volume, values_of
 from quorate.sim.disk_loss.machine import RAN_AS_ORIGINAL, Machine
-from quorate.sim.disk_loss.plan import LossPlan
+from quorate.sim.disk_loss.plan import TWINS, LossPlan
 from quorate.sim.disk_loss.repair import describe_machine, is_whole
 from quorate.sim.disk_loss.run import LossRun
+from quorate.sim.disk_loss.twin_run import TwinRun
 from quorate.sim.environment import Violation
 
 _REPAIR_NS: Final = 90 * SECOND
@@ -276,4 +277,6 @@ class VolumeRun(LossRun):
 
 def make_run(plan: LossPlan) -> LossRun:
     """Return the kind of run that implements a plan's faults."""
+    if TWINS in plan.faults:
+        return TwinRun(plan)
     return VolumeRun(plan) if plan.has_bad_volumes() else LossRun(plan)
