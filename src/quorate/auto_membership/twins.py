@@ -49,7 +49,7 @@ class Twins:
         self._server = server
         self._dialer = dialer
         self._own = own
-        self._others = sorted({url for urls in listed.values() for url in urls}.difference(own.peer_urls))
+        self._others = [url for name, urls in listed.items() if name != own.name for url in urls]
         self._stay_out = stay_out
         self._writes = Writes(server.node.raft.log, server.member_id)
         self._found: dict[str, PeerReport] = {}  # by URL
