@@ -43,6 +43,9 @@ def clusters_differ(state: ClusterState) -> Found:
     """The endpoints belong to several clusters, possibly with the same ID."""
     sides = _sides(state)
     if len(sides) < 2:
+        if reporters := [m for m in state.answering() if m.metrics and m.metrics.value("quorate_server_twins")]:
+            text = f"split brain: another process serves with the cluster ID and member ID of {names_of(reporters)}"
+            yield ERROR, text, "Give every member's client URL in --endpoints, so that doctor can list the sides."
         return
     has_one_id = len({side[0].cluster_id for side in sides}) == 1
     listing = " | ".join([_side_text(side, with_id=not has_one_id) for side in sides])
