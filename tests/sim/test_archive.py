@@ -54,5 +54,9 @@ def test_first_snapshot_that_is_lost_with_the_retention_record_is_reported():
     assert play(41836)["lost_object"] >= 2
 
 
+def test_choice_of_a_side_does_not_acknowledge_a_lost_snapshot():
+    assert play(1010001).keys() >= {"vanishing_snapshots", "splits"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

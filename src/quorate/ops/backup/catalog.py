@@ -440,12 +440,12 @@ def with_records(history: ArchiveHistory, damaged: list[DamagedError]) -> Archiv
 def acknowledge(history: ArchiveHistory, dry_run: bool = False) -> list[str]:
     """End the findings that only a person can end, and describe them. This deletes nothing.
 
-    For one side of a split, this chooses that side.
+    For one side of a split, this only chooses that side.
     """
     found = {name: str(each) for name, each in history.disagreements.items()}
     found |= {each.name: str(MissingError(each.name)) for each in history.lost_snapshots()}
     if history.is_split and history.is_lineage and not history.is_decided:
-        found[history.label] = f"the side {history.label} is the cluster to keep"
+        found = {history.label: f"the side {history.label} is the cluster to keep"}
     if found and not dry_run:
         write_acknowledgement(history.store, history.name, list(found))
     return list(found.values())
