@@ -35,7 +35,7 @@ _CAUSE: Final = (
 )
 _CHOOSE: Final = (
     "if the twin does not stop by itself, both accept writes as separate clusters: save a snapshot of each, choose "
-    "one, and empty the other so that it joins"
+    "one, stop all the others, and only then empty them so that they join it"
 )
 
 

@@ -15,9 +15,9 @@ from quorate.server.history.evidence import BOOTSTRAP_TERM
 from quorate.server.shared import entry as kinds
 
 _NOT_WRITES: Final = (
-    # A member proposes these without a client.
+    # A member proposes these without a client. An expiry counts as a write, because it looks like a client's revoke.
     kinds.CLUSTER_MEMBER_ATTR_SET, kinds.CLUSTER_VERSION_SET, kinds.V2, kinds.ALARM, kinds.COMPACTION,
-    kinds.LEASE_CHECKPOINT, kinds.LEASE_REVOKE,
+    kinds.LEASE_CHECKPOINT,
     # These only read.
     kinds.RANGE, kinds.AUTHENTICATE, kinds.AUTH_STATUS, kinds.AUTH_USER_GET, kinds.AUTH_USER_LIST,
     kinds.AUTH_ROLE_GET, kinds.AUTH_ROLE_LIST,

@@ -90,7 +90,7 @@ def change(kind, member_id):
 
 
 def test_own_entries_and_reads_are_no_writes():
-    kinds = "cluster_member_attr_set cluster_version_set alarm compaction lease_checkpoint lease_revoke authenticate"
+    kinds = "cluster_member_attr_set cluster_version_set alarm compaction lease_checkpoint authenticate"
     log = restored_log(*map(request, kinds.split()), change(UPDATE_NODE, 1))
     assert Writes(log, 1).standing(False) == MAY_YIELD
 
@@ -98,12 +98,12 @@ def test_own_entries_and_reads_are_no_writes():
 @pytest.mark.parametrize(
     "entry",
     [
-        *map(request, ["put", "delete_range", "txn", "lease_grant", "auth_user_add", "auth_enable"]),
+        *map(request, ["put", "delete_range", "txn", "lease_grant", "lease_revoke", "auth_user_add", "auth_enable"]),
         change(ADD_LEARNER_NODE, 2),
         change(REMOVE_NODE, 2),
         (ENTRY_NORMAL, None),
     ],
-    ids=["put", "delete", "txn", "lease", "user", "auth", "add", "remove", "padding"],
+    ids=["put", "delete", "txn", "grant", "revoke", "user", "auth", "add", "remove", "padding"],
 )
 def test_write_binds_the_member_at_once_and_its_twin_when_it_is_committed(entry):
     log = restored_log(entry)
