@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.catalog import history_names, load_histories
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
 from tests.sim.archive.split_steps import choose, sides, start_twin
@@ -48,11 +50,31 @@ def test_original_that_is_refused_after_a_restart_is_admitted_once_it_is_chosen(
     world.stop(world.process)
     process = world.start()
     world.wait(MINUTE)
-    assert "is not this cluster's" in process.log
+    assert "is split" in process.log
+    (own,) = sides(world, name, [world.cluster])
+    with pytest.raises(ArchiveError, match="is still writing"):
+        choose(world, own)
     world.stop(twin)
-    choose(world, sides(world, name, [world.cluster])[0])
+    choose(world, own)
     world.until(lambda: world.ledger.name != name, 15 * SECOND)
     world.archive_write(MINUTE)
+    world.wait(15 * SECOND)
+    world.check().expect_health()
+
+
+@pytest.mark.parametrize("crash", [False, True])
+def test_restore_is_not_silent_if_the_original_restarts_right_after_a_write_of_the_copy(world, crash):
+    world.start()
+    world.archive_write(MINUTE)
+    twin = start_twin(world)
+    world.wait(3 * SECOND)
+    twin.cluster.write(world.rng, world.now_us)
+    world.until(lambda: twin.agent.status().revision == twin.cluster.revision)
+    world.stop(world.process, crash)
+    world.start()
+    world.wait(20 * SECOND)
+    (history,) = load_histories(world.store)
+    assert history.is_split or (crash and "was refused" in locate(world.archive, [history], Target()).warnings[0])
 
 
 def test_agents_of_one_cluster_that_overlap_report_no_split(world):

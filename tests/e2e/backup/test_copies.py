@@ -94,7 +94,7 @@ def test_cold_copy_at_the_same_address_is_a_split_until_the_operator_chooses(tmp
         wait_archived(copy, put(copy, "copy"))
         for member in (original, copy):
             until(lambda member=member: member.metric("quorate_backup_shared"), 60, member.log_tail)
-        own, other = (re.search(r'"side-of-this-cluster":"(.*?)"', each.log())[1] for each in (original, copy))
+        own, other = (re.search(r'"side":"(.*?)"', each.log())[1] for each in (original, copy))
         copy.stop()
         error = fails("restore", tmp_path, "--output", tmp_path / "out.db")
         assert all(f"`quorate restore {tmp_path} --history={each}`" in error for each in (own, other))

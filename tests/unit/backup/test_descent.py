@@ -10,6 +10,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import acknowledge, load_histories
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.host import Host
 from quorate.ops.backup.journal import write_split
 from quorate.ops.backup.objects import DAY_US
 from quorate.ops.backup.policy import parse_policy
@@ -22,6 +23,11 @@ from tests.support.fakes.store import MemoryStore
 from tests.unit.backup.uploader import HISTORY, OLD, ROLLED_BACK, START_US, Uploader, delete, problems, restored
 
 FIRST_SNAPSHOT = "snapshots/0*1-"
+
+
+class _Impatient(Host):
+    def sleep(self, seconds):
+        pass
 
 
 def fork(cluster):
@@ -101,7 +107,7 @@ def test_split_still_needs_a_choice_if_the_heads_of_one_side_are_lost():
 
 def test_split_is_reported_and_kept_until_a_side_is_chosen():
     store, later = split(), Instant(START_US + 9 * DAY_US, START_US + 9 * DAY_US)
-    before = dict(store.objects)
+    before, store.host = dict(store.objects), _Impatient()
     with pytest.raises(ArchiveError, match=r"nothing is deleted .* `quorate backup acknowledge memory --history="):
         prune(Archive(store), load_histories(store)[0], parse_policy("all:1h"), later)
     assert not acknowledge(load_histories(store)[0])
@@ -114,4 +120,5 @@ def test_split_is_reported_and_kept_until_a_side_is_chosen():
     assert restored(store, history=f"1/{'c' * 12}") == ROLLED_BACK[:8]
     assert not problems(store)
     assert not list(doctor._contents(summarize(store)["histories"]))
-    assert not acknowledge(choose_history(load_histories(store), Target(history=f"1/{'c' * 12}")))
+    assert acknowledge(choose_history(load_histories(store), Target(history=f"1/{'c' * 12}")))
+    assert restored(store) == ROLLED_BACK[:8]

@@ -22,6 +22,7 @@ from quorate.ops.backup.journal import (
     disagreement_name,
     newest_head,
     read_acknowledged,
+    read_choice,
     read_disagreements,
     read_heads,
     read_horizon,
@@ -45,7 +46,7 @@ from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, RefusedCluster
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store
-from quorate.ops.backup.times import NO_WALL, SteadyUs, WallUs
+from quorate.ops.backup.times import NO_STEADY, NO_WALL, SteadyUs, WallUs
 
 HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
 WATCH_S: Final = 4  # a history whose head does not advance for this long is not being written
@@ -120,6 +121,7 @@ class ArchiveHistory:
     mixture: str = ""  # what shows that the history has the objects of several clusters; see `separated`
     is_split: bool = False  # the lineages are the sides of a `split`
     is_decided: bool = False  # the operator has chosen one of them
+    others_us: SteadyUs = NO_STEADY  # in one lineage: the latest steady time of all
     trusted: Collection[str] = ()  # the writers that a user has declared to have one cluster
     warnings: list[str] = field(default_factory=list)  # for every result that is read from this history
 
@@ -157,7 +159,7 @@ class ArchiveHistory:
     @property
     def steady_us(self) -> SteadyUs:
         """The latest steady time."""
-        return max([self.seen_us, *[each.steady_us for each in self.heads]])
+        return max([self.seen_us, self.others_us, *[each.steady_us for each in self.heads]])
 
     @property
     def revision(self) -> int:
@@ -233,7 +235,8 @@ class ArchiveHistory:
         others -= lineage.writers
         snapshots = [each for each in self.snapshots if each.writer not in others or lineage.inherits(each)]
         runs = list(runs_of(each for each in self.segments() if each.writer not in others or lineage.inherits(each)))
-        return replace(self, snapshots=snapshots, listed=runs, heads=lineage.heads, lineages=[lineage], part_of=None)
+        part = replace(self, snapshots=snapshots, listed=runs, heads=lineage.heads, lineages=[lineage], part_of=None)
+        return replace(part, others_us=self.steady_us)
 
     def written_by(self, writer: str) -> ArchiveHistory:
         """Return the lineage of a writer if the history is mixed, and otherwise all of it."""
@@ -241,7 +244,7 @@ class ArchiveHistory:
 
     def chosen(self) -> ArchiveHistory:
         """Return the side of a split that the operator has chosen, and otherwise all of the history."""
-        return next((replace(self._only(each), refusals=[]) for each in self.lineages if each.is_chosen), self)
+        return next((self._only(each) for each in self.lineages if each.is_chosen), self)
 
     def merged(self) -> ArchiveHistory:
         """Return the history with all writers trusted, for a user who knows that one cluster wrote it."""
@@ -256,11 +259,17 @@ class ArchiveHistory:
 
     @property
     def choice_advice(self) -> str:
-        """How to end a split."""
-        return (
-            "stop the copy or give it its own URL, and name the cluster to keep with "
-            f"`quorate backup acknowledge {shell_word(self.store.url)} --history={self.name}/WRITER`"
-        )
+        """How to end a split, if this is one side then in its favor."""
+        command = f"quorate backup acknowledge {shell_word(self.store.url)} --history="
+        if self.is_lineage:
+            return f"to keep this cluster, stop the other one or give it its own URL, and run `{command}{self.label}`"
+        sides = " or ".join(each.label for each in self.by_lineage())
+        return f"stop the copy or give it its own URL, and run `{command}SIDE` with the side to keep: {sides}"
+
+    @property
+    def is_chosen(self) -> bool:
+        """Whether this is the side of a split that the operator has chosen."""
+        return self.is_lineage and self.lineages[0].is_chosen
 
     def bases(self, revision: int) -> list[Snapshot]:
         """Return the snapshots from which segments lead to a revision."""
@@ -392,14 +401,16 @@ def load_history(store: Store, name: str, progress: Progress = no_progress) -> A
         _split(history, heads, splits)
     elif sign := find_mixture(store, name, history.lineages, history.snapshots):
         history.mixture = f"the history {name} mixes the backups of different clusters ({sign})"
+    refusals = [] if history.is_decided else refusals  # the chosen cluster may have been refused
     return replace(history, heads=heads, refusals=refusals, damaged=damaged + history.damaged, progress=progress)
 
 
 def _split(history: ArchiveHistory, heads: list[Head], splits: list[tuple[str, str]]) -> None:
     """Replace the lineages that have split with their sides."""
     writers, sides = {writer for pair in splits for writer in pair}, sides_of(heads, splits)
+    choice = read_choice(history.store, history.name)
     for side in sides:
-        side.is_chosen = any(f"{history.name}/{each}" in history.acknowledged for each in side.writers)
+        side.is_chosen = choice in side.writers
     history.lineages = [*[each for each in history.lineages if writers.isdisjoint(each.writers)], *sides]
     history.mixture = f"the history {history.name} is split: two clusters have written different data to it"
     history.is_split, history.is_decided = True, any(each.is_chosen for each in sides)
@@ -418,7 +429,8 @@ def safe_points(lineages: Iterable[ArchiveHistory]) -> str:
         for each in lineages
         for window in each.windows()[-1:]
     ]
-    return f"choose one cluster: {', or '.join(choices)}; `quorate backup list` shows all safe points"
+    listed = ", or ".join(choices)
+    return f"choose one cluster, and keep your other flags: {listed}; `quorate backup list` shows all safe points"
 
 
 def _read_snapshots(store: Store, name: str) -> ArchiveHistory:
@@ -444,11 +456,25 @@ def acknowledge(history: ArchiveHistory, dry_run: bool = False) -> list[str]:
     """
     found = {name: str(each) for name, each in history.disagreements.items()}
     found |= {each.name: str(MissingError(each.name)) for each in history.lost_snapshots()}
-    if history.is_split and history.is_lineage and not history.is_decided:
+    if history.is_split and history.is_lineage and not history.is_chosen:
+        _refuse_running_rival(history)
         found = {history.label: f"the side {history.label} is the cluster to keep"}
     if found and not dry_run:
         write_acknowledgement(history.store, history.name, list(found))
     return list(found.values())
+
+
+def _refuse_running_rival(side: ArchiveHistory) -> None:
+    """Raise ArchiveError if another side of a split is being written. That may be the one to keep."""
+    store, writers = side.store, side.lineages[0].writers
+    before = read_heads(store, side.name, [])
+    store.host.sleep(WATCH_S)
+    for head in read_heads(store, side.name, []):
+        if head.writer not in writers and head not in before and not head.stopped:
+            raise ArchiveError(
+                f"the cluster of another side, {side.name}/{head.writer}, is still writing to the archive. If it is "
+                "the copy, stop it or give it its own URL; otherwise choose that side"
+            )
 
 
 def read_tip(store: Store, history: str) -> Head:

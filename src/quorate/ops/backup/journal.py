@@ -186,8 +186,18 @@ def write_split(store: Store, history: str, writers: tuple[str, str], split: Spl
 
 def read_acknowledged(store: Store, history: str) -> set[str]:
     """Return the names in all acknowledgements. If one is corrupt, its findings are reported again."""
+    return set(_acknowledged(store, history))
+
+
+def read_choice(store: Store, history: str) -> str:
+    """Return a writer of the side of a split that was chosen last, or ""."""
+    names = [name.partition("/")[2] for name in _acknowledged(store, history)]
+    return next((each for each in reversed(names) if re.fullmatch(WRITER, each)), "")
+
+
+def _acknowledged(store: Store, history: str) -> list[str]:
     series = [[each.name] for each in list_records(store, history, ACKNOWLEDGEMENTS)]
-    return {name for each in _read_newest(store, Acknowledgement, series, []) for name in each.names}
+    return [name for each in _read_newest(store, Acknowledgement, series, []) for name in each.names]
 
 
 def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:

@@ -51,7 +51,7 @@ def _overlaps(other: ArchiveHistory, history: ArchiveHistory) -> bool:
 
 def doubts(histories: Sequence[ArchiveHistory], chosen: ArchiveHistory) -> list[str]:
     """Return why the newest state of a history may not be the state that was lost."""
-    found = [str(each) for each in chosen.refusals if not each.is_concurrent]
+    found = [str(each) for each in chosen.refusals if not each.is_concurrent or each.address in chosen.head.addresses]
     others = [each for each in histories if each is not chosen and each.snapshots]
     # A young history may be a restore of the wrong point, or an empty cluster.
     replaced = latest(others) if others and chosen.seen_us - chosen.begun_us < SETTLED_US else None

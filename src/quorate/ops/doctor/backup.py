@@ -34,7 +34,7 @@ VERIFY = "Run `quorate backup verify URL`, which names the objects that are miss
 LOST = f"{VERIFY} If a snapshot is lost for good, run `quorate backup acknowledge URL`."
 SPLIT = (
     "Stop the copy, or give it its own --backup-url. Then name the cluster to keep, whose side is in its agent's log: "
-    "`quorate backup acknowledge URL --history=HISTORY/WRITER`. Until then, retention and automatic restores wait."
+    "`quorate backup acknowledge URL --history=SIDE`. Until then, retention and automatic restores wait."
 )
 DISAGREEMENT = (
     "Find out which side is damaged, as `quorate doctor --explain continuous-backup` describes. Then run "

@@ -106,8 +106,7 @@ def run_acknowledge(context: Context) -> None:
         lines = [f"History {name}: {verb} that {clean(text)}.\n" for name, texts in found.items() for text in texts]
         context.print("".join(lines) or ("" if split else "Nothing to acknowledge.\n"))
     if split:
-        sides = ", ".join(each.label for each in split.by_lineage())
-        raise ExitError(ERROR, clean(f"{split.mixture}; {split.choice_advice}; its sides are {sides}"))
+        raise ExitError(ERROR, clean(f"{split.mixture}; {split.choice_advice}"))
 
 
 def _can_ask(context: Context) -> bool:

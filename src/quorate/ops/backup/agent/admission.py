@@ -231,6 +231,8 @@ class Admission:
         history = choice.history
         if choice.objection:
             self._remember(history, applicant, is_concurrent=False)
+            if history.is_split and history.finding:
+                raise RefusedError(f"{history.mixture}; {history.choice_advice}")
             raise RefusedError(
                 f"the archive {history.store.url} is not this cluster's: {choice.objection}. If this cluster has lost "
                 "its data, restore it with `quorate restore`. If it replaces the archived one, start `quorate backup "

@@ -30,7 +30,7 @@ from quorate.ops.backup.agent.directory import MemberDirectory, open_agent_store
 from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.rivals import Rivals
-from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S, AgentSettings
+from quorate.ops.backup.agent.settings import CALLER, LAST_CHECK_S, STALE_S, START, TICK_S, AgentSettings
 from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.start import Starter, Tip, prune_full_store
 from quorate.ops.backup.agent.upkeep import Upkeep
@@ -49,7 +49,6 @@ RECONNECT_S: Final = 0.2
 LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new leases
 STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
 FINAL_UPLOAD_S: Final = 5.0
-LAST_CHECK_S: Final = 1.0
 LOG_AGAIN_NS: Final = MINUTE
 PRUNE_AGAIN_S: Final = 60.0
 RECORDED: Final = ("take a snapshot", "delete expired objects")  # activities whose errors the head shows
@@ -218,8 +217,8 @@ class Agent:
         If the agent is admitted to another store meanwhile, return the writer for that one.
         """
         self._writer, successor = writer, None
-        work = [self._upload(writer), self._follow(writer), self._prune_when_full(writer)]
-        work.append(Rivals(self._access, writer, self._log).wait_until_chosen())
+        rivals = Rivals(self._access, writer, self._log)
+        work = [self._upload(writer), self._follow(writer), self._prune_when_full(writer), rivals.wait_until_chosen()]
         if self._standby is not None:
             work.append(self._standby.wait_for_relief(writer))
         try:
@@ -228,7 +227,7 @@ class Agent:
             self._writer = None
             self._failing.clear()
             if successor is None:
-                await self._stop(writer)
+                await asyncio.gather(self._stop(writer), rivals.check_at_stop())
         return successor
 
     async def _stop(self, writer: Writer) -> None:

@@ -16,7 +16,7 @@ from quorate.client.errors import EtcdError
 from quorate.interfaces import Log
 from quorate.ops.backup import journal
 from quorate.ops.backup.agent import continuity
-from quorate.ops.backup.agent.settings import CALLER, TICK_S
+from quorate.ops.backup.agent.settings import CALLER, LAST_CHECK_S, TICK_S
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import load_history
 from quorate.ops.backup.errors import ArchiveError
@@ -42,6 +42,12 @@ class Rivals:
         """Check regularly. Return when the history is split, and the operator has chosen this writer's side."""
         while not await self.check():
             await asyncio.sleep(ALONE_S if all(each.stopped for each in self._others) else BESIDE_S)
+        self._log.info(CALLER, "this cluster's side of the split was chosen", history=self._writer.history)
+
+    async def check_at_stop(self) -> None:
+        """Check a last time. After a restart, this cluster would be refused if the other one is ahead."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.check(), LAST_CHECK_S)
 
     async def check(self) -> bool:
         """Check once, and return whether this side is chosen. The uploads and the watch report any error."""
@@ -79,11 +85,9 @@ class Rivals:
         writer = self._writer
         history = await writer.host.in_thread(load_history, writer.store, writer.history)
         side = history.written_by(writer.head.writer)
-        if side.is_lineage and side.lineages[0].is_chosen:
-            self._log.info(CALLER, "this cluster's side of the split was chosen", side=side.label)
+        if side.is_chosen:
             return True
         if not writer.is_split:
-            text = f"{history.mixture}, so a restore needs --history; {history.choice_advice}"
-            self._log.error(CALLER, text, side_of_this_cluster=side.label)
+            self._log.error(CALLER, f"{history.mixture}; {side.choice_advice}", side=side.label)
         writer.is_split = writer.head.shared = True
         return False

@@ -10,6 +10,7 @@ TICK_S: Final = 1.0  # how often the agent polls the cluster and uploads
 STALE_S: Final = 5.0  # a writer whose head does not change for this long has stopped
 ABSENCE_S: Final = 30.0  # how long an agent waits for its archive to return, before it uses what is in its place
 LAG_S: Final = 30  # how late a bucket may list or serve a new object
+LAST_CHECK_S: Final = 1.0  # how long a stop waits for a check
 SNAPSHOT_INTERVAL_S: Final = 3600
 VERIFY_INTERVAL_S: Final = 1800
 START: Final = "start backing up"  # an activity that the agent reports on

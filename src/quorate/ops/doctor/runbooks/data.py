@@ -288,8 +288,8 @@ RUNBOOKS = {
             - If a member has an identity but no recipient, set `--backup-recipient` on all members to the public key,
               which is in the identity's file. Earlier backups stay in plaintext until retention deletes them.
             - If a history is split, a copy of the cluster has written to it. Stop the copy, or give it its own URL.
-              Then choose the original's side, which its agent has logged as `side-of-this-cluster`.
-              $ quorate backup acknowledge URL --history=HISTORY/WRITER
+              Then choose the original's side, which its agent has logged as `side`.
+              $ quorate backup acknowledge URL --history=SIDE
             - If the archive's directory does not exist, mount its volume. If the archive is lost, create it again.
             - If a history mixes the backups of different clusters, back up to a new URL. Delete the old archive when
               you no longer need its points.
