@@ -7,6 +7,7 @@ import pytest
 from quorate.ops.backup.catalog import history_names, load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.target import Target, locate
+from tests.sim.archive.checks import doctor
 from tests.sim.archive.ledger import MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
 from tests.sim.archive.split_steps import choose, sides, start_twin
@@ -51,6 +52,7 @@ def test_original_that_is_refused_after_a_restart_is_admitted_once_it_is_chosen(
     process = world.start()
     world.wait(MINUTE)
     assert "is split" in process.log
+    assert "needs its own archive" not in doctor(world)
     (own,) = sides(world, name, [world.cluster])
     with pytest.raises(ArchiveError, match="is still writing"):
         choose(world, own)
