@@ -111,9 +111,9 @@ def test_new_cluster_at_an_outdated_url_is_not_drawn_in():
     run, first, second = stopped_twins()
     serve(run, second)
     end_announcements(run)
-    stranger = Machine(run, "other", listed={"other": [first.url], "absent": ["http://absent:2380"]})
-    stranger.url = first.url
-    stranger.start()
+    unrelated = Machine(run, "other", listed={"other": [first.url], "absent": ["http://absent:2380"]})
+    unrelated.url = first.url
+    unrelated.start()
     sleep(run, 20)
-    assert stranger.activity() == "waiting"
+    assert unrelated.activity() == "waiting"
     assert list(second.server.cluster.members) == [second.server.member_id]

@@ -34,7 +34,7 @@ _CAUSE: Final = (
     "--initial-advertise-peer-urls"
 )
 _CHOOSE: Final = (
-    "if the twin does not stop by itself, both accept writes as separate clusters: save a snapshot of each, choose "
+    "if the twin does not stop, both accept writes as separate clusters: save a snapshot of each, choose "
     "one, stop all the others, and only then empty them so that they join it"
 )
 

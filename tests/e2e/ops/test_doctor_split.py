@@ -134,13 +134,13 @@ def test_member_that_changes_between_samples_is_not_its_own_twin(
 
 def test_sides_show_their_cluster_ids_if_those_differ() -> None:
     state = healthy()
-    twin, stranger = (replace(healthy().members[0], endpoint=endpoint) for endpoint in ("twin:1", "stranger:1"))
-    stranger.status.header.cluster_id = 8
-    state.others = [replace(state.members[1], endpoint="alias:1"), twin, stranger]
+    twin, unrelated = (replace(healthy().members[0], endpoint=endpoint) for endpoint in ("twin:1", "unrelated:1"))
+    unrelated.status.header.cluster_id = 8
+    state.others = [replace(state.members[1], endpoint="alias:1"), twin, unrelated]
     state.apart = {frozenset((twin.endpoint, state.members[0].endpoint))}
     assert texts(state) == [
         "split brain: the endpoints belong to 3 separate clusters, some with the same cluster ID: "
         "m1 at https://10.0.0.1:2379, m2 at https://10.0.0.2:2379 and alias:1, m3 at https://10.0.0.3:2379 "
         "(cluster 7, revision 100) | m1 at twin:1 (cluster 7, revision 100, also lists m2, m3) | "
-        "m1 at stranger:1 (cluster 8, revision 100, also lists m2, m3)"
+        "m1 at unrelated:1 (cluster 8, revision 100, also lists m2, m3)"
     ]

@@ -18,7 +18,7 @@ from tests.sim.archive.loop import VirtualLoop
 
 
 class Process:
-    """An agent process on a machine. It acts only when it is told to."""
+    """An agent process on a machine. It acts only in `tick` and `stop`."""
 
     def __init__(self, world, cluster, machine, settings, member):
         self.world = world
