@@ -58,5 +58,9 @@ def test_choice_of_a_side_does_not_acknowledge_a_lost_snapshot():
     assert play(1010001).keys() >= {"vanishing_snapshots", "splits"}
 
 
+def test_restore_warns_if_it_falls_back_to_the_chosen_side_of_a_split():
+    assert play(1010719).keys() >= {"splits", "lost_object"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

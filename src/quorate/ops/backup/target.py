@@ -49,7 +49,8 @@ class Point:
 def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target) -> Point:
     """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
     history = choose_history(histories, target)
-    doubts = [] if target.history or history.mixture else succession.doubts(histories, history)
+    whole = next(each for each in histories if each.name == history.name)  # `history` may be its chosen side
+    doubts = [] if target.history or history.finding else succession.doubts(histories, whole)
     if target.time_us is not None:
         point = _point_at(archive, history, target.time_us)
         later = later_writes(point.revision, _revision_by(archive, point, target.end_us))
