@@ -62,5 +62,9 @@ def test_restore_warns_if_it_falls_back_to_the_chosen_side_of_a_split():
     assert play(1010719).keys() >= {"splits", "lost_object"}
 
 
+def test_change_that_is_dated_in_the_future_does_not_hide_a_lost_snapshot():
+    assert play(1010837).keys() >= {"clock_jump", "vanishing_snapshots"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

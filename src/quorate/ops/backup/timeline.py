@@ -108,6 +108,8 @@ def was_current(history: ArchiveHistory, windows: list[Window], epoch: Epoch, re
     if revision < window.last or (revision >= epoch.end.revision and epoch.start is not epoch.end):
         return True
     earlier = [each.time_us for each in history.snapshots if each.steady_us < epoch.start.steady_us]
+    if revision <= epoch.start.revision:
+        earlier += [each.end_us for each in history.segments(revision, revision)]
     if epoch.start.is_backward and window.end_us in earlier and revision < history.revision:
         return False  # the window's end is a time from before the clock went back
     return time_us <= window.end_us + (TOLERANCE_US if revision == history.revision else 0)
