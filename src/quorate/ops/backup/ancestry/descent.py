@@ -52,7 +52,7 @@ class Descent:
         return admitted
 
     def _link_named(self, writer: str, *names: str) -> None:
-        for item in objects_named(names):
+        for item in objects_named(name for name in names if f"-{writer}-" not in name):  # most are its own
             if item.revision >= self._snapshot.revision:
                 self._link(writer, item.writer)
 
