@@ -37,6 +37,7 @@ from quorate.ops.backup.objects import (
     Segment,
     Snapshot,
     history_number,
+    objects_named,
     parse_name,
     show_revisions,
     show_time,
@@ -279,7 +280,7 @@ class ArchiveHistory:
     def absent(self, names: Collection[str]) -> list[Snapshot | Segment]:
         """Return the snapshots and segments of these names that do not exist, unless that is explained."""
         unlisted = set(names) - {each.name for each in self.snapshots} - self.acknowledged
-        items = [item for item in map(parse_name, sorted(unlisted)) if item and not self.horizon.expires(item)]
+        items = [item for item in objects_named(sorted(unlisted)) if not self.horizon.expires(item)]
         return [item for item in items if not self._expired_before_jump(item) and not self.store.exists(item.name)]
 
     def _expired_before_jump(self, item: Snapshot | Segment) -> bool:

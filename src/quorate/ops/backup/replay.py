@@ -25,7 +25,7 @@ from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
-from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, parse_name, show_time
+from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named, parse_name, show_time
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
@@ -215,7 +215,7 @@ class State:
         """Record the objects that a segment or a head names, that the point depends on, and that do not exist."""
         point, history = self.point, self.point.history
         named = self._named | {name for head in heads for name in (head.segment, head.snapshot)}
-        items = list(map(parse_name, named - {each.name for each in listed}))
+        items = objects_named(named - {each.name for each in listed})
         needed = [s.name for s in items if isinstance(s, Snapshot) and s > self.base and point.includes(s)]
         needed += [s.name for s in items if isinstance(s, Segment) and s.follows(self.base) and self._precedes(s)]
         self.damaged |= {each.name: MissingError(each.name) for each in history.absent(needed)}

@@ -68,10 +68,11 @@ def doubts(histories: Sequence[ArchiveHistory], chosen: ArchiveHistory) -> list[
 
 def conflicts(histories: Sequence[ArchiveHistory]) -> list[str]:
     """Return the signs that more than one cluster uses an archive."""
-    whole = [each for each in contenders(histories) if not each.is_split]  # a split explains its refusals
+    current = contenders(histories)
+    whole = [each for each in current if not each.is_split]  # a split explains its refusals
     refusals = {(r.cluster_id, r.history_id, r.is_concurrent): r for each in whole for r in each.refusals}
     found = list(map(str, refusals.values()))  # each member of a refused cluster has a record
-    if len(names := dict.fromkeys(each.name for each in contenders(histories) if each.snapshots)) > 1:
+    if len(names := dict.fromkeys(each.name for each in current if each.snapshots)) > 1:
         found.append(f"the histories {', '.join(names)} were written at the same time, so a restore needs --history")
     return found
 

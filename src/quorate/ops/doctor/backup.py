@@ -19,8 +19,7 @@ from quorate.ops.backup.progress import no_progress
 from quorate.ops.backup.records import address_of
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
-from quorate.ops.doctor.split_brain import STARTED
-from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.metrics import STARTED, Metrics
 from quorate.ops.probe.state import ArchiveListing, ClusterState
 
 if TYPE_CHECKING:

@@ -28,9 +28,9 @@ from quorate.ops.doctor.security import (
     peer_urls,
     role_conflicts,
 )
-from quorate.ops.doctor.split_brain import STARTED, clusters_differ, leaders_of, lists_differ, names_of
+from quorate.ops.doctor.split_brain import clusters_differ, leaders_of, lists_differ, names_of
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
-from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, SYNCS, Metrics, quota_of
+from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, STARTED, SYNCS, Metrics, quota_of
 from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.state import ClusterState, MemberState

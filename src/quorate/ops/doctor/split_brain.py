@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from quorate.ops.doctor.finding import ERROR, Found
 from quorate.ops.probe.state import ClusterState, MemberState
 
-STARTED = "process_start_time_seconds"
 _ADVICE = (
     "If an endpoint was listed by mistake, remove it from --endpoints and from your clients. If the members should "
     "form one cluster, stop the clients, because no side gets the writes of another. Do not remove any member yet. "

@@ -20,7 +20,7 @@ from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import WAITING
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.members import agrees, greet
-from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, Volume, quota_of
+from quorate.ops.probe.metrics import STARTED, SYNCS, Histogram, Metrics, Volume, quota_of
 from quorate.ops.probe.ports import hangs
 from quorate.ops.probe.scrape import scrape
 from quorate.ops.probe.serving import serving_state
@@ -274,7 +274,7 @@ class Sampler:
             cores=cores,
             state=serving_state(metrics),
             quorate_version=metrics.quorate_version(),
-            started_at=metrics.value("process_start_time_seconds") or None,
+            started_at=metrics.value(STARTED) or None,
             leader_changes=int(metrics.value("etcd_server_leader_changes_seen_total")),
             volumes=metrics.volumes(),
         )

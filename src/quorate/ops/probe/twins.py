@@ -13,6 +13,7 @@ from itertools import combinations, pairwise
 
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.members import Clients, agrees, greet, measure
+from quorate.ops.probe.metrics import STARTED
 from quorate.ops.probe.state import ClusterState, MemberState
 
 
@@ -77,7 +78,7 @@ def are_different_processes(one: MemberState, other: MemberState) -> bool:
     if one.entry() and other.entry() and one.entry() != other.entry():
         return True
     reported = [each.metrics for each in (one, other) if each.metrics and each.metrics.member_ids()]
-    times = [metrics.value("process_start_time_seconds") for metrics in reported]
+    times = [metrics.value(STARTED) for metrics in reported]
     if len(times) < 2 or not all(times):
         return False
     between_s = abs(times[0] - times[1])

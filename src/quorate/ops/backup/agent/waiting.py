@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -26,14 +25,16 @@ async def wait_at_most(timeout_s: float, event: asyncio.Event) -> None:
 @contextmanager
 def reporting_delay(report: Report, activity: str, url: str) -> Iterator[None]:
     """Report an activity for as long as it is overdue. It goes on, because a call to a hung mount cannot be ended."""
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def overdue(waited_s: int) -> None:
-        timers.append(loop.call_later(OVERDUE_S, overdue, waited_s + OVERDUE_S))
+        nonlocal timer
+        timer = loop.call_later(OVERDUE_S, overdue, waited_s + OVERDUE_S)
         report(activity, OverdueError(f"it has taken {waited_s} s so far; check that {url} responds"))
 
-    loop = asyncio.get_running_loop()
-    timers = deque([loop.call_later(OVERDUE_S, overdue, OVERDUE_S)], 1)
+    timer = loop.call_later(OVERDUE_S, overdue, OVERDUE_S)
     try:
         yield
     finally:
-        timers[0].cancel()
+        timer.cancel()

@@ -47,12 +47,17 @@ class Overlaps:
         if earlier is None or segment.first > min(earlier.last, segment.last):
             return None
         with suppress(ValueError):  # a restore reports a malformed event if it needs that event
-            expected = {} if _repeats(known, events) else _hashes(known)
-            found = _hashes(events) if expected else {}
-            different = [revision for revision, each in found.items() if expected.get(revision, each) != each]
+            different = _differences(known, events)
             self.equal = "" if different else earlier.writer
             return next((Conflict(r, earlier.writer, segment.writer) for r in different if r in self._revisions), None)
         return None
+
+
+def _differences(known: bytes, events: bytes) -> list[int]:
+    """Return the revisions that both have, with different changes."""
+    if _repeats(known, events) or not (expected := _hashes(known)):
+        return []
+    return [revision for revision, found in _hashes(events).items() if expected.get(revision, found) != found]
 
 
 def _repeats(known: bytes, events: bytes) -> bool:
