@@ -8,6 +8,8 @@ RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
 LAST_RELEASE := 83c3ee77
 NEWEST := 3.15
+USE_WHEEL := $(filter 1,$(WHEEL))
+unexport WHEEL  # tests run make in copies of the checkout
 
 # These run a module or pytest from the source tree, with members from the compiled build.
 MODULE := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" PYTHONPATH=src:. $(BIN)/python -m
@@ -16,6 +18,9 @@ PYTEST := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" $(BIN)/python -m pytest
 # pip installs the versions of the lock file, also into its build environments. It splits these variables at spaces.
 CHECKOUT_URL := file://$(subst $() ,%20,$(CURDIR))
 LOCKED := PIP_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock" PIP_BUILD_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock"
+
+# All checkouts share their compiled objects.
+export QUORATE_OBJECT_CACHE := $(CACHE)/objects
 
 # The formatter of the console's JavaScript is optional, except in CI.
 BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format
@@ -31,7 +36,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 ##@ Build and run
 
-build: .venv/.built ## Compile the package and install it into .venv; QUORATE_PURE=1 skips compilation
+build: .venv/.built ## Compile the package and install it into .venv; QUORATE_PURE=1 skips compilation; WHEEL=1 installs the optimized wheel
 
 run: export ETCD_LISTEN_CONSOLE_URL ?= http://127.0.0.1:0
 run: export ETCD_AUTOPILOT ?= true
@@ -107,7 +112,7 @@ guests: build .venv/.dev $(GUESTS:%=$(CACHE)/guest-%) $(CACHE)/python-3.13/bin/p
 	for guest in $(GUESTS); do $(MODULE) tests.guests $$guest $(CACHE) || exit 1; done
 
 containers cluster-images: export QUORATE_WHEEL = $(WHEEL)
-containers: .venv/.dev $(ETCD) $(if $(filter 1,$(WHEEL)),dist) ## Test the image and Compose in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
+containers: .venv/.dev $(ETCD) $(if $(USE_WHEEL),dist) ## Test the image and Compose in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
 	$(MODULE) tests.containers.sandbox $(BIN)/python -m pytest -o testpaths=tests/containers -o faulthandler_timeout=0 $(ARGS)
 
 minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; needs micromamba
@@ -133,14 +138,15 @@ cluster-down: .venv/.dev ## Remove all clusters, or that of SUITE
 cluster-host:
 	@$(PYTHON) -m tests.cluster.host
 
-cluster-images: cluster-host .venv/.dev upstream helm minio $(if $(filter 1,$(WHEEL)),dist)
+cluster-images: cluster-host .venv/.dev upstream helm minio $(if $(USE_WHEEL),dist)
 	$(MODULE) tests.cluster images
 
 ##@ Inject faults
 
-sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on; AUTH=on; SCENARIO=disk-loss
+sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on; AUTH=on; SCENARIO=disk-loss; KEEP_GOING=1
 	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES)) \
-	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(AUTH),--auth $(AUTH)) $(if $(SCENARIO),--scenario $(SCENARIO))
+	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(AUTH),--auth $(AUTH)) $(if $(SCENARIO),--scenario $(SCENARIO)) \
+	  $(if $(KEEP_GOING),--keep-going)
 
 sim-archive: .venv/.dev ## Simulate a year of a backup archive for each seed: SEED=7 or SEEDS=1..2000
 	PYTHONPATH=src:. $(BIN)/python -m tests.sim.archive --seeds $(or $(SEEDS),$(SEED),1..100)
@@ -155,8 +161,8 @@ CASES ?= 5000
 corruption: build .venv/.dev ## Start members on corrupt files: CASES=n, SEED=n
 	PYTHONPATH=src:. $(BIN)/python -m tests.e2e.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
 
-fuzz: build .venv/.dev ## Feed random inputs to every parser: MINUTES=n, TARGETS="wal_file ..."
-	$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(TARGETS)
+fuzz: build .venv/.dev ## Feed random inputs to every parser: MINUTES=n, SEED=n, TARGETS="wal_file ..."
+	$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(TARGETS)
 
 mutation: build .venv/.dev ## Check that the tests find known bugs: NAMES="name ...", or CHANGED=revision for the files changed since
 	$(BIN)/python -m tests.mutation $(NAMES) $(if $(CHANGED),--changed $(CHANGED))
@@ -164,14 +170,15 @@ mutation: build .venv/.dev ## Check that the tests find known bugs: NAMES="name 
 soak: build .venv/.dev ## Check that memory, descriptors and threads stay level over 10 million requests; needs Go
 	$(MODULE) bench.soak $(ARGS)
 
-client-churn: build .venv/.dev ## Check that a client's reconnects leak nothing: CHURN=n, QUORATE_SEED=n
-	QUORATE_CHURN=$(or $(CHURN),100000) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/e2e/client/test_churn.py
+client-churn: build .venv/.dev ## Check a client's resources, mirrors and locks under random faults: CHURN=n, SEED=n
+	QUORATE_CHURN=$(or $(CHURN),100000) QUORATE_MIRROR=10 QUORATE_EXCLUSION_S=30 QUORATE_SEED=$(or $(SEED),$(QUORATE_SEED),1) \
+	  $(PYTEST) -s $(addprefix tests/e2e/client/test_,churn.py mirror.py mutual_exclusion.py)
 
 CLIENTS ?= .venv/clients
-client-faults: build .venv/.dev ## Run each Python client of etcd through outages: KIND=quorate or upstream
-	for name in etcd3 aetcd etcd3gw etcd3aio etcd_client_py; do test -d $(CLIENTS)/$$name || \
+client-faults: build .venv/.dev ## Run each Python client of etcd through outages: KIND=quorate or upstream; NAMES="quorate aetcd"
+	for name in $(filter-out quorate,$(or $(NAMES),etcd3 aetcd etcd3gw etcd3aio etcd_client_py)); do test -d $(CLIENTS)/$$name || \
 	  $(BIN)/pip install -q --target $(CLIENTS)/$$name $$name $$(test $$name != etcd3 || echo 'protobuf<3.21'); done || true
-	CLIENTS=$(CLIENTS) PYTHONPATH=src:. $(BIN)/python -m tests.e2e.client.faults $(or $(KIND),upstream)
+	CLIENTS=$(CLIENTS) $(MODULE) tests.e2e.client.faults $(or $(KIND),upstream) $(NAMES)
 
 ##@ Compare with upstream etcd (needs Go)
 
@@ -180,10 +187,9 @@ upstream: $(ETCD) $(CACHE)/etcd-3.6.17 $(RAFT) ## Build etcd 3.7 and 3.6 into th
 EXAMPLES ?= 1000
 REQUESTS ?= 100000
 differential: build .venv/.dev $(ETCD) ## Send random requests to both servers and to mixed clusters: EXAMPLES=n, REQUESTS=n, SEED=n
-	QUORATE_WALK_REQUESTS=$(REQUESTS) QUORATE_WALK_SEED=$(or $(SEED),1) $(PYTEST) -n2 -rP -o faulthandler_timeout=0 \
-	  tests/compat/mixed/test_walk.py
-	QUORATE_DIFFERENTIAL_EXAMPLES=$(EXAMPLES) $(PYTEST) -s -o faulthandler_timeout=0 tests/compat/differential
-	QUORATE_AUTH_OPERATIONS=20000 $(PYTEST) -s tests/compat/auth/test_differential.py
+	QUORATE_WALK_REQUESTS=$(REQUESTS) QUORATE_DIFFERENTIAL_EXAMPLES=$(EXAMPLES) QUORATE_AUTH_OPERATIONS=$$(($(EXAMPLES) * 60)) \
+	  QUORATE_SEED=$(or $(SEED),1) $(PYTEST) -n2 -rP --hypothesis-seed=$(or $(SEED),1) \
+	  tests/compat/mixed/test_walk.py tests/compat/differential tests/compat/auth/test_differential.py
 
 raft-scripts: build $(if $(DIR),,$(RAFT)) ## Run the data-driven scripts of etcd-io/raft, or those in DIR=folder
 	$(BIN)/python tools/raft_scripts.py $(or $(DIR),$(RAFT))
@@ -230,26 +236,37 @@ BASE ?= $(LAST_RELEASE)
 BASE_COMMIT = $(shell git rev-parse --verify -q '$(BASE)^{commit}')
 BASE_ETCD = $(if $(BASE_COMMIT),$(CACHE)/build-$(BASE_COMMIT)/.venv/bin/etcd,$(BASE))
 bench-instructions: ## Fail if a row needs over 5% more instructions than in the last release: BASE=revision or etcd, ROWS="name ..."
-bench-rates: ## Fail if a row has under 80% of the last release's rate on this host: BASE=revision or etcd, ROWS="name ..."
+bench-rates: ## Report each row's rate as a ratio to the last release's on this host: BASE=revision or etcd, ROWS="name ..."
 bench-instructions bench-rates: build .venv/.dev
 	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
 	$(MODULE) $(subst -,.,$@) $(BASE_ETCD) $(BIN)/etcd $(ROWS) $(ARGS)
 
 ##@ Release
 
-release-check: ## Run everything that CI leaves out, and resume where it stopped: STAGES="name ...", SINCE=revision; ARGS=--help
-	@$(PYTHON) tools/release_check.py $(STAGES) $(if $(SINCE),--since $(SINCE)) $(ARGS)
+release-check: ## Run the gate: all tests on the optimized wheel, with fixed seeds. STAGES="name ..."; ARGS=--help lists them
+	@$(PYTHON) tools/release_check.py gate $(STAGES) $(ARGS)
+
+searches: ## Search for faults with new seeds: MINUTES=60, STAGES="name ..."
+	@$(PYTHON) tools/release_check.py searches $(STAGES) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
+
+platforms: ## Test in Kubernetes, in containers, on other systems and Python versions, and compare speed: STAGES="name ..."
+	@$(PYTHON) tools/release_check.py platforms $(STAGES) $(ARGS)
 
 upgrade-check: build .venv/.dev ## Upgrade a cluster from the last release and back, under load and with backups; needs Go
 	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
 	$(MODULE) tests.compat.released.upgrade $(BASE_ETCD)
 
 # Outside the checkout, and with the ranges of pyproject.toml instead of the lock file, as a user installs.
-install-check: dist ## Install the wheel, and then the last commit from its git URL; each must start a member
+install-check: full-history dist ## Install the wheel, and then the last commit from its git URL; each must start a member
 	folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && cd "$$folder" && \
 	for package in "$(CURDIR)"/dist/quorate-*.whl "git+$(CHECKOUT_URL)"; do \
 	  "$(CURDIR)/$(BIN)/python" -m venv --clear env && env/bin/pip install -q "$$package" && \
 	  env/bin/python "$(CURDIR)/tools/smoke.py" compiled || exit 1; done
+
+# pip makes a partial clone. From a shallow repository, each of its fetches starts another one, without end.
+full-history:
+	@test "$$(git rev-parse --is-shallow-repository)" = false || \
+	  { echo "This needs a git clone with its whole history. In a shallow clone, run: git fetch --unshallow" >&2; exit 1; }
 
 version_field = $(shell $(PYTHON) -c 'import runpy; print(runpy.run_path("src/quorate/version.py")["$(1)"])')
 version: ## Print Quorate's version
@@ -370,7 +387,7 @@ override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml requirements.lock setup.py tools/compiled.py
 checksum = $(shell find $(1) -type f -not -path '*/__pycache__/*' -exec cksum {} + | LC_ALL=C sort | cksum)
 BUILD := $(call checksum,$(PACKAGE)) pure=$(filter 1,$(QUORATE_PURE)) opt=$(QUORATE_OPT)
-ifneq ($(BUILD),$(shell cat .venv/.built 2>/dev/null))
+ifneq ($(BUILD) wheel=$(USE_WHEEL),$(shell cat .venv/.built 2>/dev/null))
 .PHONY: .venv/.built
 endif
 
@@ -381,10 +398,10 @@ ifneq ($(DIST) 2,$(shell cat dist/.built 2>/dev/null) $(words $(wildcard dist/qu
 .PHONY: dist/.built
 endif
 
-.venv/.built: | .venv/.base
+.venv/.built: $(if $(USE_WHEEL),dist/.built) | .venv/.base
 	rm -f $@
-	$(LOCKED) $(BIN)/python tools/install.py
-	echo '$(BUILD)' >$@
+	$(LOCKED) $(BIN)/python tools/install.py $(if $(USE_WHEEL),--force-reinstall --no-deps dist/quorate_etcd-*.whl)
+	echo '$(BUILD) wheel=$(USE_WHEEL)' >$@
 
 # The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do.
 .venv/.commands: pyproject.toml requirements.lock | .venv/.base
@@ -448,7 +465,7 @@ $(CACHE)/build-%/.complete: | .venv/.base
 	rm -rf $(@D)
 	mkdir -p $(@D)
 	git archive $* | tar -x -C $(@D)
-	$(MAKE) -C $(@D) build PYTHON="$(realpath $(BIN)/python)" QUORATE_PURE= QUORATE_OPT=
+	$(MAKE) -C $(@D) build PYTHON="$(realpath $(BIN)/python)" QUORATE_PURE= QUORATE_OPT= WHEEL=
 	touch $@
 
 $(CACHE)/guest-%: tests/guests/system.sh

@@ -1,272 +1,200 @@
-"""Run the suites that CI leaves out, and print one table. The exit status is 0 only if every stage in it has passed.
+"""Run one part of the release check, and end with a table. The exit status is 0 only if everything in it has passed.
 
-Each stage's result and output are kept in the user's cache directory, and a stage that has passed is not run again. So
-an interrupted check resumes, and several checks with different stages can run at once. All changes must be committed,
-and the checkout must not change while a stage runs. To work meanwhile, run the check in another clone.
+gate       `make release-check`: all tests, on the optimized wheel and with fixed seeds
+searches   `make searches`: the searches for faults, with new seeds, until the time is used up
+platforms  `make platforms`: Kubernetes, containers, other systems and Python versions, and speed
 
-Only a change of a stage's inputs outdates its pass. The searches for faults (crash, sim, soak, mutation, differential)
-run at full length once for each release. After a narrow fix, only their short forms are repeated. A fix is narrow if
-the version and the dependencies are those of the full run, and at most 200 lines of the stage's inputs have been added
-or removed since. A stage that has failed runs again with the same seed, and the failure's output is kept.
-
-A test that skips fails its stage, as in CI. `.ci/install release` installs the programs that the stages need.
+Every part goes on after a failure. All changes must be committed, and the checkout must not change during the run; to
+work meanwhile, use another clone. A test that skips is a failure. `.ci/install release` installs what the tests need.
 """
 
 from __future__ import annotations
 
 import argparse
-import fcntl
-import json
 import os
 import random
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 import time
-from dataclasses import asdict, dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-RESULTS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate/release-check"
-HELP = re.compile(r" ## .*")  # of a target in the Makefile
-SWITCHES = ("QUORATE_", "PYTEST_")
-PASSED, FAILED = "passed", "FAILED"
-NARROW_LINES = 200
-NEVER_NARROW = ("src/quorate/version.py", "requirements.lock")
+FAILED_SEEDS = "tests/failed_seeds.txt"
+LOGS = "build/release-check"
+PASSED, FAILED, INTERRUPTED = "passed", "FAILED", "interrupted"
+SIMULATORS = {  # and how many seeds of each the gate runs
+    "sim": 30,
+    "sim SCENARIO=disk-loss": 15,
+    "sim SCENARIO=leader-changes": 10,
+    "sim SCENARIO=floods": 5,
+    "sim SCENARIO=harm": 30,
+    "sim-archive": 10,
+}
+
+# Each part maps the names of its stages to the arguments of their make commands.
+Stages = dict[str, list[str]]
 
 
-def source_without(packages: str) -> str:
-    """Return the pathspecs of the source without these packages. A new package is thus an input of every stage."""
-    return " ".join(["src", *(f":!src/quorate/{name}" for name in packages.split())])
-
-
-# Inputs are git pathspecs, separated by spaces. test_release_check.py checks them against the stages' imports.
-BUILD = "Makefile pyproject.toml requirements.lock setup.py tools/backend.py tools/compiled.py tools/install.py"
-BUILD += " tools/requirements.py"
-WHEEL = "packaging README.md LICENSE NOTICE MANIFEST.in tools/train.py tools/smoke.py"
-COMMANDS = f"{source_without('sim console compat')} packaging/etcdctl"
-MEMBER = source_without("sim console compat cli/benchmark cli/quorate ops/backup/undo ops/doctor ops/keys ops/repair")
-HARNESS = "tests/__init__.py tests/conftest.py tests/support tests/upstream"
-HARNESS += " tests/e2e/tls/certs.py tests/e2e/tls/members.py"
-LOAD = f"{HARNESS} bench/kubernetes bench/settings.py"
-NO_TESTS = ":!tests/e2e/*/test_*"  # of a folder whose helpers a stage uses
-IMAGE = f"{source_without('sim')} {WHEEL} {HARNESS} .containerignore deploy docs/deploy tests/containers"
-IMAGE += f" tests/e2e/deploy tests/e2e/docs/samples.py {NO_TESTS}"
-
-
-@dataclass(frozen=True)
-class Stage:
-    """A stage's inputs besides BUILD, and the arguments of its make commands. Only a search has a short form."""
-
-    inputs: str
-    commands: list[str]
-    short: list[str] | None = None
-
-    @property
-    def pathspecs(self) -> list[str]:
-        return f"{BUILD} {self.inputs}".split()
-
-
-def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
-    """Return the stages. Random tests start at `seed`, and a short form follows the full run on `full_commit`."""
-
-    def simulations(count: int) -> list[str]:
-        shares = {
-            "sim": 5,
-            "sim SCENARIO=disk-loss": 3,
-            "sim SCENARIO=leader-changes": 2,
-            "sim SCENARIO=floods": 1,
-            "sim SCENARIO=harm": 10,
-            "sim-archive": 1,
-        }
-        return [f"{target} SEEDS={seed}..{seed + share * count - 1}" for target, share in shares.items()]
-
+def gate() -> Stages:
+    lines = (line.partition("#")[0].strip() for line in (ROOT / FAILED_SEEDS).read_text().splitlines())
     return {
-        "upgrade": Stage(
-            f"{COMMANDS} {LOAD} bench/failover tests/compat/released/upgrade.py tests/e2e/backup "
-            f"tests/e2e/cluster {NO_TESTS}",
-            ["upgrade-check"],
-        ),
-        "slow": Stage(f"src {WHEEL} tests bench tools deploy docs", ["slow"]),
-        "kubernetes": Stage(
-            f"{COMMANDS} {HARNESS} tests/compat/kubernetes tests/e2e/backup {NO_TESTS}", ["kubernetes"]
-        ),
-        "crash": Stage(
-            f"{COMMANDS} {HARNESS} deploy/helm tests/e2e/crash tests/e2e/cluster tests/e2e/deploy/helm.py "
-            f"tests/e2e/tls/certs.py {NO_TESTS}",
-            [f"crash SEED={seed}"],
-            short=[f"crash SEED={seed} STEPS=20"],
-        ),
-        "sim": Stage(
-            f"{source_without('cli compat console gateway http proxy runtime testing')} tests/sim/archive "
-            "tests/support/fakes",
-            simulations(100),
-            short=simulations(5),
-        ),
-        "soak": Stage(f"{MEMBER} {LOAD} bench/soak", ["soak"], short=["soak ARGS=--short"]),
-        "etcd-suites": Stage(
-            f"{COMMANDS} tests/upstream tools/raft_scripts.py tools/etcd_suites.py docs/develop/testing.md",
-            ["raft-scripts", "etcd-suites"],
-        ),
-        "mutation": Stage(
-            f"{source_without('console compat')} tests", ["mutation"], short=[f"mutation CHANGED={full_commit}"]
-        ),
-        "containers": Stage(IMAGE, ["containers WHEEL=1"]),
-        "cluster": Stage(f"{IMAGE} docs/recover tests/cluster tests/e2e/backup", ["cluster WHEEL=1"]),
-        "install": Stage(
-            f"src {WHEEL}",
-            ["install-check sbom checksums", "smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"],
-        ),
-        "guests": Stage(
-            f"{COMMANDS} {HARNESS} tests/guests tests/e2e/deploy/page.py tools/smoke.py deploy/systemd "
-            "docs/deploy/deploying.md",
-            ["guests"],
-        ),
-        "speed": Stage(
-            f"{MEMBER} {LOAD} bench/builds.py bench/comparison.py bench/counter.c bench/counter.py "
-            "bench/instructions.py bench/rates.py bench/verdict.py",
-            ["bench-instructions", "bench-rates"],
-        ),
-        "differential": Stage(
-            f"{MEMBER} {HARNESS} tests/compat/differential tests/compat/mixed tests/compat/auth "
-            "tests/compat/members.py",
-            [f"differential SEED={seed}"],
-            short=[f"differential SEED={seed} EXAMPLES=100 REQUESTS=5000"],
-        ),
+        "lint": ["lint", "lint-workflows", "site"],
+        "wheel": ["build", "install-check", "sbom checksums", "smoke"],
+        "tests": ["test", "check TIER=release"],
+        "upgrade": ["upgrade-check"],
+        "etcd-suites": ["raft-scripts", "etcd-suites", "etcd3-suite"],
+        "mutation": ["mutation"],
+        "fixed-seeds": [
+            *(f"{target} SEEDS=1..{count}" for target, count in SIMULATORS.items()),
+            "crash SEED=1 STEPS=10",
+            "corruption SEED=1 CASES=300",
+            "differential SEED=1 EXAMPLES=25 REQUESTS=3000",
+        ],
+        "failed-seeds": [line for line in lines if line],
     }
 
 
-@dataclass(frozen=True)
-class Result:
-    """The last complete run of a stage."""
-
-    outcome: str
-    commit: str
-    seconds: float
-    seed: int = 0
-    full_commit: str = ""  # if this was a short run, the commit on which the full run passed
-
-
-def git(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+def searches(seed: int = 1) -> Stages:
+    """Return one round of each search. Except for the soak, which needs its length, a round takes a few minutes."""
+    return {
+        "sim": [f"{target} SEEDS={seed}..{seed + 2 * count - 1} KEEP_GOING=1" for target, count in SIMULATORS.items()],
+        "differential": [f"differential SEED={seed} EXAMPLES=50 REQUESTS=3000"],
+        "crash": [f"crash SEED={seed} STEPS=20 RUNS={run}" for run in ("members=1", "members=3", "chart")],
+        "fuzz": [f"fuzz SEED={seed} MINUTES=2"],
+        "corruption": [f"corruption SEED={seed} CASES=1000"],
+        "client": [f"client-churn SEED={seed} CHURN=20000", "client-faults KIND=quorate NAMES=quorate"],
+        "soak": ["soak"],
+    }
 
 
-def clean_commit() -> str:
-    """Return the commit that is checked out. Exit if the checkout differs from it."""
-    status = git("status", "--short")
-    if status.returncode or status.stdout:
-        sys.exit(f"release-check needs a git checkout without uncommitted changes:\n{status.stdout}{status.stderr}")
-    return git("rev-parse", "HEAD").stdout.strip()
+def platforms() -> Stages:
+    return {
+        "kubernetes": ["kubernetes"],
+        "containers": ["containers WHEEL=1"],
+        "cluster": ["cluster WHEEL=1"],
+        "guests": ["guests"],
+        "windows": ["windows-check"],
+        "pythons": ["smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"],
+        "speed": ["bench-instructions", "bench-rates"],
+    }
 
 
-def load(stage: str) -> Result | None:
-    path = RESULTS / f"{stage}.json"
-    return Result(**json.loads(path.read_text())) if path.exists() else None
+PARTS = {"gate": gate, "searches": searches, "platforms": platforms}
+VARIABLES = {"gate": {"WHEEL": "1", "QUORATE_REPEATABLE": "1"}}
 
 
-def precedes(older: str, newer: str) -> bool:
-    return git("merge-base", "--is-ancestor", older, newer).returncode == 0
+@dataclass
+class Run:
+    """One make command of a stage."""
+
+    stage: str
+    command: str
+    log: Path
+    outcome: str = INTERRUPTED
+    seconds: float = 0.0
+
+    def execute(self, env: dict[str, str]) -> None:
+        print(f"{time.strftime('%H:%M')} {self.stage}: make {self.command}", flush=True)
+        words, started = ["make", *shlex.split(self.command)], time.monotonic()
+        try:
+            with self.log.open("w") as log:
+                status = subprocess.call(words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        finally:
+            self.seconds = time.monotonic() - started
+        self.outcome = FAILED if status else PASSED
+        if status:
+            print(self.failure(), flush=True)
+
+    def failure(self) -> str:
+        return f"{self.outcome}: make {self.command}\n    {self.log.relative_to(ROOT)}"
 
 
-def is_unchanged(commit: str, *pathspecs: str) -> bool:
-    return git("diff", "--quiet", commit, "--", *pathspecs).returncode == 0
+def seconds_of(runs: list[Run], stage: str) -> float:
+    return sum(run.seconds for run in runs if run.stage == stage)
 
 
-def verdict(name: str, options: argparse.Namespace) -> str:
-    """Return what a stage's result says about the checkout."""
-    if (result := load(name)) is None:
-        return "not run"
-    accepted = options.since and precedes(options.since, result.commit) and precedes(result.commit, "HEAD")
-    current = accepted or is_unchanged(result.commit, *stages(0)[name].pathspecs)
-    return result.outcome if current and not (options.full and result.full_commit) else "outdated"
+def rounds(names: list[str], minutes: float, runs: list[Run]) -> Iterator[tuple[str, list[str]]]:
+    """Yield rounds with new seeds until `runs` has used the time. The search that has had the least time is next."""
+    while sum(run.seconds for run in runs) < minutes * 60:
+        name = min(names, key=lambda each: seconds_of(runs, each))
+        yield name, searches(random.randrange(10_000_000, 1_000_000_000))[name]
 
 
-def valid_full_commit(stage: Stage, last: Result | None) -> str:
-    """Return the commit of a search's full pass if only a narrow fix has followed it, and otherwise ""."""
-    if not stage.short or last is None or (last.outcome != PASSED and not last.full_commit):
-        return ""
-    commit = last.full_commit or last.commit
-    if not is_unchanged(commit, *NEVER_NARROW):
-        return ""
-    files = git("diff", "--numstat", commit, "--", *stage.pathspecs).stdout.splitlines()
-    counts = [count for line in files for count in line.split()[:2]]  # "-" for a binary file
-    return commit if "-" not in counts and sum(map(int, counts)) <= NARROW_LINES else ""
+def environment(part: str) -> dict[str, str]:
+    """Return the environment without what could shrink a stage: the targets' options, and the tests' variables."""
+    helps = "".join(re.findall(r" ## .*", (ROOT / "Makefile").read_text()))
+    options = {"ARGS", "MAKEFLAGS", *re.findall(r"([A-Z_]+)=", helps)}
+    names = [name for name in os.environ if name not in options and not name.startswith(("QUORATE_", "PYTEST_"))]
+    fixed = {"QUORATE_STRICT_SKIPS": "1", "PYTHONUNBUFFERED": "1", **VARIABLES.get(part, {})}
+    return {name: os.environ[name] for name in names} | fixed
 
 
-def run_stage(stage: str, full: bool, verbose: bool) -> None:
-    """Run a stage's commands until one fails, and save the result. An interrupted stage keeps its last result."""
-    last = load(stage)
-    seed = last.seed if last and last.seed and last.outcome == FAILED else random.randrange(10_000_000, 1_000_000_000)
-    full_commit = "" if full else valid_full_commit(stages(0)[stage], last)
-    forms = stages(seed, full_commit)[stage]
-    # The targets' options, such as ROWS, and variables such as QUORATE_PURE would shrink a stage.
-    options = {"ARGS", "MAKEFLAGS", *re.findall(r"([A-Z]+)=", "".join(HELP.findall((ROOT / "Makefile").read_text())))}
-    env = {name: value for name, value in os.environ.items() if name not in options and not name.startswith(SWITCHES)}
-    env |= {"QUORATE_STRICT_SKIPS": "1", "PYTHONUNBUFFERED": "1"}
-    path, log = RESULTS / f"{stage}.json", RESULTS / f"{stage}.log"
-    commit, started, outcome = clean_commit(), time.monotonic(), PASSED
-    with log.open("w") as output:
-        for command in forms.short if full_commit else forms.commands:
-            print(f"{time.strftime('%H:%M')} {stage}: make {command}", flush=True)
-            print(f"$ make {command}", file=output, flush=True)
-            words = ["make", *shlex.split(command)]
-            target = None if verbose else output
-            if subprocess.call(words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=target, stderr=target):
-                outcome = FAILED
-                break
-    if outcome == FAILED:
-        shutil.copy(log, RESULTS / f"{stage}-failed-{time.strftime('%Y%m%d-%H%M%S')}.log")
-    elif clean_commit() != commit:
-        sys.exit(f"The checkout changed while the stage {stage} ran, so its result is discarded.")
-    result = Result(outcome, commit, time.monotonic() - started, seed, full_commit)
-    path.with_suffix(".new").write_text(json.dumps(asdict(result)))
-    path.with_suffix(".new").replace(path)
+def checkout() -> tuple[str, str]:
+    """Return the commit that is checked out, and the list of files that differ from it."""
+    commands = (["git", "rev-parse", "--short=8", "HEAD"], ["git", "status", "--short"])
+    commit, changes = (subprocess.check_output(each, cwd=ROOT, text=True).rstrip() for each in commands)
+    return commit, changes
 
 
-def report(names: list[str], options: argparse.Namespace) -> bool:
-    """Print the table, and return whether all its stages have passed."""
-    print(f"\n{'STAGE':14}{'RESULT':10}{'COMMIT':10}MINUTES")
-    passed = 0
+def report(names: list[str], runs: list[Run]) -> tuple[list[str], int]:
+    """Return the table followed by the commands that have not passed, and the number of stages that have passed."""
+    lines, passed = [f"{'STAGE':14}{'RESULT':13}{'COMMANDS':>8}{'MINUTES':>9}"], 0
     for name in names:
-        result = load(name)
-        found = verdict(name, options)
-        passed += found == PASSED
-        details = f"{result.commit[:8]:10}{result.seconds / 60:7.1f}" if result else ""
-        if result and result.full_commit:
-            details += f"  short form; the full run passed on {result.full_commit[:8]}"
-        print(f"{name:14}{found:10}{details}".rstrip())
-    print(f"\n{passed} of {len(stages(0))} stages passed. Their output is in {RESULTS}.")
+        outcomes = [run.outcome for run in runs if run.stage == name]
+        outcome = next((each for each in (FAILED, INTERRUPTED, PASSED) if each in outcomes), "not run")
+        passed += outcome == PASSED
+        lines.append(f"{name:14}{outcome:13}{len(outcomes):8}{seconds_of(runs, name) / 60:9.1f}")
+    return [*lines, "", *(run.failure() for run in runs if run.outcome != PASSED)], passed
+
+
+def check(part: str, names: list[str], minutes: float) -> bool:
+    """Run the named stages of a part, print the table, and return whether they have all passed."""
+    commit, changes = checkout()
+    if changes:
+        sys.exit(f"The release check needs a checkout without uncommitted changes:\n{changes}")
+    folder = ROOT / LOGS / f"{part}-{time.strftime('%Y%m%d-%H%M%S')}"
+    folder.mkdir(parents=True, exist_ok=True)
+    stages, env = PARTS[part](), environment(part)
+    runs: list[Run] = []
+    work = rounds(names, minutes, runs) if part == "searches" else ((name, stages[name]) for name in names)
+    try:
+        for name, commands in work:
+            for command in commands:
+                runs.append(Run(name, command, folder / f"{len(runs) + 1:03}-{command.split()[0]}.log"))
+                runs[-1].execute(env)
+    except KeyboardInterrupt:
+        pass
+    lines, passed = report(names, runs)
+    if checkout() != (commit, ""):
+        lines.append("The checkout changed during the run, so no result counts.")
+        passed = 0
+    used = sum(run.seconds for run in runs) / 60
+    lines.append(f"{part}: {passed} of {len(stages)} stages passed on {commit}, in {used:.0f} minutes")
+    (folder / "table.log").write_text("\n".join(lines) + "\n")
+    print("", *lines, sep="\n")
     return passed == len(names)
 
 
 def main(words: list[str]) -> int:
-    known = list(stages(0))
+    stages = "\n".join(f"{part}: {', '.join(each())}" for part, each in PARTS.items())
     parser = argparse.ArgumentParser(
-        prog="tools/release_check.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="tools/release_check.py",
+        description=__doc__,
+        epilog=f"The stages of each part:\n{stages}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("stages", nargs="*", metavar="STAGE", help=f"{', '.join(known)} (default: all)")
-    parser.add_argument("--since", metavar="REVISION", help="after a fix, keep the passes from this commit onward")
-    parser.add_argument("--full", action="store_true", help="neither run nor accept the short form of a search")
-    parser.add_argument("--table", action="store_true", help="run nothing, and print the table")
-    parser.add_argument("--verbose", action="store_true", help="print the stages' output instead of keeping it")
+    parser.add_argument("part", choices=PARTS)
+    parser.add_argument("stages", nargs="*", metavar="STAGE", default=[], help="run only these stages")
+    parser.add_argument("--minutes", type=float, default=60, help="no search starts after this time (default: 60)")
     options = parser.parse_intermixed_args(words)
+    known = list(PARTS[options.part]())
     if unknown := [name for name in options.stages if name not in known]:
-        parser.error(f"unknown stage {unknown[0]}: choose from {', '.join(known)}")
-    if options.since and not precedes(options.since, "HEAD"):
-        parser.error(f"--since {options.since} is not a commit of this branch")
-    names = options.stages or known
-    RESULTS.mkdir(parents=True, exist_ok=True)
-    try:
-        for name in [] if options.table else names:
-            with (RESULTS / f"{name}.lock").open("w") as lock:
-                fcntl.flock(lock, fcntl.LOCK_EX)  # or another check's pass could replace this one's failure
-                if verdict(name, options) != PASSED:
-                    run_stage(name, options.full, options.verbose)
-    except KeyboardInterrupt:
-        print("\nInterrupted. Run the same command to resume.")
-    return 0 if report(names, options) else 1
+        parser.error(f"{unknown[0]} is not a stage of the {options.part}. The stages of each part:\n{stages}")
+    return 0 if check(options.part, list(dict.fromkeys(options.stages)) or known, options.minutes) else 1
 
 
 if __name__ == "__main__":

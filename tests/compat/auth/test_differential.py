@@ -3,7 +3,7 @@
 A seeded random walk manages users and roles, enables and disables authentication, and accesses keys as root, as other
 users, without a token and with invalid tokens.
 
-The default run is short. QUORATE_AUTH_OPERATIONS=20000 runs the long form, and QUORATE_AUTH_SEED selects another walk.
+The default run is short. QUORATE_AUTH_OPERATIONS=20000 runs the long form, and QUORATE_SEED selects another walk.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.support.rpc import unary
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 OPERATIONS = int(os.environ.get("QUORATE_AUTH_OPERATIONS", "1500"))
-SEED = int(os.environ.get("QUORATE_AUTH_SEED", "1"))
+SEED = int(os.environ.get("QUORATE_SEED", "1"))
 
 KV, LEASE, AUTH = "/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb.Auth/"
 MAINTENANCE = "/etcdserverpb.Maintenance/"

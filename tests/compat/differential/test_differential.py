@@ -22,7 +22,7 @@ from tests.support.oracle import running
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 EXAMPLES = int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "25"))
-LONGEST = 60 if EXAMPLES < 500 else 250
+LONGEST = 60 if EXAMPLES < 50 else 250
 
 
 @pytest.fixture(scope="module")

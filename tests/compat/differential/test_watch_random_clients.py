@@ -3,7 +3,7 @@
 A seed determines the writes and the clients. The clients read slowly, pause, send gets on the watch's connection,
 and resume at `header.revision + 1` after they drop their stream or cancel their watch. The servers may group
 revisions into responses differently, so only the flattened events are compared. `make differential` runs more seeds,
-and QUORATE_SEED=n runs one.
+and QUORATE_SEED is the first one.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ from tests.compat.members import running_single
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 SEED_COUNT = max(2, int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "0")) // 50)
-SEEDS = [int(os.environ["QUORATE_SEED"])] if os.environ.get("QUORATE_SEED") else range(1, SEED_COUNT + 1)
+FIRST_SEED = int(os.environ.get("QUORATE_SEED", "1"))
+SEEDS = range(FIRST_SEED, FIRST_SEED + SEED_COUNT)
 
 # The range of revisions that the test writes. It is kept short, because upstream's watch responses have exact header
 # revisions only if the watcher is at most 1,000 revisions behind.

@@ -1,6 +1,6 @@
 """Quorate and upstream members of one cluster reach the same state from a seeded random walk with large inputs.
 
-QUORATE_WALK_REQUESTS sets the number of requests of both tests together, and QUORATE_WALK_SEED selects other walks.
+QUORATE_WALK_REQUESTS sets the number of requests of both tests together, and QUORATE_SEED selects other walks.
 A seed repeats its requests unless an outage or an election intervenes.
 
 The walk avoids these cases, which docs/reference/compatibility.md lists:
@@ -34,7 +34,7 @@ from tests.support.cluster import cluster
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 REQUESTS = int(os.environ.get("QUORATE_WALK_REQUESTS", "1600"))
-SEED = int(os.environ.get("QUORATE_WALK_SEED", "1"))
+SEED = int(os.environ.get("QUORATE_SEED", "1"))
 KINDS = {"simple": ["quorate", "upstream", "quorate"], "jwt": ["upstream", "quorate", "upstream"]}
 FLAGS = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--auth-token-ttl=86400"]
 LONG_WALK = 10_000
@@ -112,9 +112,9 @@ def test_members_of_a_mixed_cluster_agree_after_random_requests(tokens: str, tmp
         try:
             walk(session, REQUESTS // len(KINDS))
         except Exception as error:
-            error.add_note(f"QUORATE_WALK_SEED={SEED}, request {session.requests}, after:\n{session.last_requests()}")
+            error.add_note(f"QUORATE_SEED={SEED}, request {session.requests}, after:\n{session.last_requests()}")
             raise
     rate = session.requests / (time.monotonic() - started_s)
     print(f"\n{session.requests} requests, {rate:.0f} per second: {dict(sorted(session.reached.items()))}")
-    assert not missed_goals(session), f"QUORATE_WALK_SEED={SEED}"
+    assert not missed_goals(session), f"QUORATE_SEED={SEED}"
     assert session.requests < LONG_WALK or session.reached["roles above 50 permissions"]

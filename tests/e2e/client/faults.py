@@ -1,7 +1,8 @@
 """Compares how the watches, locks and reads of Python clients for etcd behave under faults (`make client-faults`).
 
 The script prints a Markdown table, in which each cell is one run against a new member. The first argument is the kind
-of member ("upstream" or "quorate"). Further arguments name the clients to compare; the default is all clients.
+of member ("upstream" or "quorate"). Further arguments name the clients to compare; the default is all clients. The exit
+status is 1 unless Quorate's client behaves correctly in every row.
 
 CLIENTS is a directory with a subdirectory for each client that pip could install. The environment variable ROWS selects
 table rows by name prefix, for example "lock".
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -231,15 +233,18 @@ async def hung_member(name: str, member: Member) -> str:
         return f"{program.lines.count('ok')} of {READS} succeed"
 
 
-ROWS = [
-    watch_cuts, watch_restart, watch_compaction,
-    lock_undisturbed, lock_stopped, lock_revoked, lock_partitioned,
-    hung_member,
-]  # fmt: skip
+# Each row, and a pattern for its correct result.
+ROWS = {
+    **dict.fromkeys([watch_cuts, watch_restart], "all events, once, in order"),
+    watch_compaction: r"ends after \d+ of \d+, and says so",
+    **dict.fromkeys([lock_undisturbed, lock_stopped, lock_revoked, lock_partitioned], "one at a time"),
+    hung_member: f"{READS} of {READS} succeed",
+}
 
 
-async def main(kind: str, names: list[str]) -> None:
-    """Print the table."""
+async def main(kind: str, names: list[str]) -> bool:
+    """Print the table, and return whether all results of Quorate's client are correct."""
+    correct = True
     names = names or ["quorate", *sorted(each.name for each in CLIENTS.iterdir())]
     print("| |", " | ".join(names), "|")
     print("|---" * (len(names) + 1) + "|")
@@ -253,8 +258,10 @@ async def main(kind: str, names: list[str]) -> None:
                 cells.append(f"? {error!r}"[:80])
             finally:
                 member.close()
+            correct &= name != "quorate" or bool(re.fullmatch(ROWS[row], cells[-1]))
         print(f"| {(row.__doc__ or '').strip()} |", " | ".join(cells), "|", flush=True)
+    return correct
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], sys.argv[2:]))
+    sys.exit(not asyncio.run(main(sys.argv[1], sys.argv[2:])))

@@ -1,7 +1,6 @@
 """Random cancellations, closes and reconnects leak no task, thread, file descriptor, lease or key.
 
-QUORATE_CHURN sets the number of operations (100,000 in make client-churn). QUORATE_SEED sets the random seed, which
-reproduces a run.
+QUORATE_CHURN sets the number of operations (100,000 in make client-churn). QUORATE_SEED selects another run.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_CHURN", "1000"))
-SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
+SEED = int(os.environ.get("QUORATE_SEED", "1"))
 CONCURRENCY = 10
 TTL_S = 600  # long enough that a leaked lease does not expire before the check
 

@@ -2,7 +2,7 @@
 
 The mirror must equal the store at the revision that it reports, despite disconnects, compactions and paused members.
 
-QUORATE_MIRROR sets the number of rounds with random faults. QUORATE_SEED reproduces a round.
+QUORATE_MIRROR sets the number of rounds with random faults. QUORATE_SEED is the first round's seed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.support.waiting import pause
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_MIRROR", "2"))
-SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
+SEED = int(os.environ.get("QUORATE_SEED", "1"))
 
 
 async def store_at(client: Client, revision: int) -> dict[bytes, bytes]:

@@ -1,7 +1,7 @@
 """Under any fault, two clients never hold the same lock at once for longer than the manual allows.
 
 Competing processes are paused, partitioned and cancelled at random, and their leases are revoked. Each records when
-it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED reproduces a run.
+it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED selects another run.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 SECONDS = float(os.environ.get("QUORATE_EXCLUSION_S", "10"))
-SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
+SEED = int(os.environ.get("QUORATE_SEED", "1"))
 WORKERS = 3
 TTL_S = 2
 FAULTS = ["stop", "partition", "disconnect"]

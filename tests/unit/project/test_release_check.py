@@ -1,9 +1,9 @@
-"""`make release-check` in a miniature repository, whose targets record that they ran."""
+"""The release check in a miniature repository, whose targets record that they ran."""
 
-import functools
 import os
 import re
 import runpy
+import shlex
 import shutil
 import subprocess
 import sys
@@ -12,50 +12,46 @@ import pytest
 
 from tests.support.oracle import ROOT
 
+TOOL = runpy.run_path(str(ROOT / "tools/release_check.py"))
+COMMANDS = {
+    part: [command for commands in stages().values() for command in commands] for part, stages in TOOL["PARTS"].items()
+}
 MAKEFILE = """
-slow: ## ROWS="name ..."
-\techo "slow$(ROWS)$$QUORATE_PURE$$PYTEST_ADDOPTS" >>ran
-soak:
-\techo soak$(ARGS) >>ran
-\ttest ! -e broken
-crash:
-\techo $(SEED) >>ran
-\ttest ! -e broken
-mutation:
-\ttouch src/edited.py
-\ttest ! -e broken
+options: ## ROWS="name ...", WHEEL=1
+%:
+\t@echo "$@ $(SEED)$(SEEDS)$(ROWS)$$QUORATE_PURE$$PYTEST_ADDOPTS" >>ran
+\t@test ! -e $@.sh || sh $@.sh
+Makefile: ;
 """
 
 
 class Repository:
     def __init__(self, folder):
         self.folder = folder
-        for name in ("tools", "src"):
-            (folder / name).mkdir()
-        shutil.copy(ROOT / "tools/release_check.py", folder / "tools")
-        self.git("init")
-        self.commit(".gitignore", "ran\nbroken\ncache\n")
-        self.commit("Makefile", MAKEFILE)
+        for name in ("tools/release_check.py", TOOL["FAILED_SEEDS"]):
+            (folder / name).parent.mkdir()
+            shutil.copy(ROOT / name, folder / name)
+        (folder / ".gitignore").write_text("ran\nbuild\n*.sh\n")
+        (folder / "Makefile").write_text(MAKEFILE)
+        author = "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+        for words in ("init -q", "add .", f"{author} commit -qm first"):
+            subprocess.run(["git", *words.split()], cwd=folder, check=True)
 
-    def git(self, *words):
-        author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
-        return subprocess.check_output(["git", *author, *words], cwd=self.folder, text=True).strip()
-
-    def commit(self, name, text):
-        (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (self.folder / name).write_text(text)
-        self.git("add", ".")
-        self.git("commit", "-m", name)
+    def let(self, target, script):
+        (self.folder / f"{target}.sh").write_text(script)
 
     def check(self, *words, **variables):
-        """Return the exit status, the table's results by stage, and the targets that ran."""
+        """Return the exit status, the table's results by stage, and the targets that ran with their seeds."""
         (self.folder / "ran").write_text("")
-        env = {"PATH": os.environ["PATH"], "XDG_CACHE_HOME": str(self.folder / "cache"), **variables}
         command = [sys.executable, "tools/release_check.py", *words]
-        done = subprocess.run(command, cwd=self.folder, env=env, capture_output=True, text=True, check=False)
+        env = {"PATH": os.environ["PATH"], **variables}
+        done = subprocess.run(
+            command, cwd=self.folder, env=env, capture_output=True, text=True, check=False, start_new_session=True
+        )
+        self.output = done.stdout + done.stderr
         rows = done.stdout.partition("MINUTES\n")[2].partition("\n\n")[0].splitlines()
-        table = {row[:14].strip(): row[14:24].strip() for row in rows}
-        return done.returncode, table, (self.folder / "ran").read_text().split()
+        table = {row[:14].strip(): row[14:27].strip() for row in rows}
+        return done.returncode, table, [line.strip() for line in (self.folder / "ran").read_text().splitlines()]
 
 
 @pytest.fixture
@@ -63,123 +59,88 @@ def repository(tmp_path):
     return Repository(tmp_path)
 
 
-def test_second_run_repeats_only_the_failed_stage(repository):
-    (repository.folder / "broken").touch()
-    assert repository.check("soak", "slow") == (1, {"soak": "FAILED", "slow": "passed"}, ["soak", "slow"])
-    (repository.folder / "broken").unlink()
-    assert repository.check("soak", "slow") == (0, {"soak": "passed", "slow": "passed"}, ["soak"])
+def test_gate_runs_everything_again_with_the_same_seeds(repository):
+    status, table, ran = repository.check("gate")
+    assert (status, table) == (0, dict.fromkeys(TOOL["gate"](), "passed"))
+    assert "sim 537242188" in ran  # from the list of seeds that have failed
+    assert repository.check("gate") == (status, table, ran)
 
 
-def test_stage_that_has_not_run_is_not_a_pass(repository):
-    repository.check("slow")
-    status, table, ran = repository.check("--table")
-    assert (status, ran, table.pop("slow"), set(table.values())) == (1, [], "passed", {"not run"})
+def test_gate_goes_on_after_a_failure_and_names_its_log(repository):
+    everything = repository.check("gate")[2]
+    repository.let("raft-scripts", "echo the cause; exit 1")
+    status, table, ran = repository.check("gate")
+    assert (status, ran, table.pop("etcd-suites"), set(table.values())) == (1, everything, "FAILED", {"passed"})
+    log = re.findall(r"FAILED: make raft-scripts\n +(\S+)", repository.output)[-1]
+    assert "the cause" in (repository.folder / log).read_text()
 
 
-def test_only_a_change_of_an_input_outdates_a_pass(repository):
-    repository.check("slow")
-    before = repository.git("rev-parse", "HEAD")
-    repository.commit("CHANGELOG.md", "text")
-    assert repository.check("slow") == (0, {"slow": "passed"}, [])
-    repository.commit("src/fix.py", "fix")
-    assert repository.check("slow", "--table") == (1, {"slow": "outdated"}, [])
-    assert repository.check("slow", f"--since={before}") == (0, {"slow": "passed"}, [])
-    assert repository.check("slow", "--since=HEAD") == (0, {"slow": "passed"}, ["slow"])
+def test_selected_stages_are_not_reported_as_the_whole_gate(repository):
+    assert repository.check("gate", "upgrade") == (0, {"upgrade": "passed"}, ["upgrade-check"])
+    assert f"gate: 1 of {len(TOOL['gate']())} stages passed" in repository.output
 
 
-def test_uncommitted_change_is_refused(repository):
-    (repository.folder / "test_new.py").touch()
-    assert repository.check("slow") == (1, {}, [])
+def test_interrupted_run_prints_its_table_and_fails(repository):
+    repository.let("guests", "kill -INT 0; sleep 60")
+    status, table, _ = repository.check("platforms", "cluster", "guests", "speed")
+    assert (status, table) == (1, {"cluster": "passed", "guests": "interrupted", "speed": "not run"})
 
 
-def test_stage_during_which_the_checkout_changed_has_no_result(repository):
-    assert repository.check("mutation")[0] == 1
-    (repository.folder / "src/edited.py").unlink()
-    assert repository.check("mutation", "--table")[1] == {"mutation": "not run"}
+def test_variables_of_the_caller_do_not_shrink_a_stage(repository):
+    variables = {"ROWS": "one", "QUORATE_PURE": "1", "PYTEST_ADDOPTS": "-k one", "MAKEFLAGS": "-- ROWS=two"}
+    assert repository.check("gate", "upgrade", **variables)[2] == ["upgrade-check"]
 
 
-def test_failure_and_its_output_are_kept_even_if_the_stage_leaves_a_file_behind(repository):
-    (repository.folder / "broken").touch()
-    assert repository.check("mutation")[:2] == (1, {"mutation": "FAILED"})
-    (kept,) = repository.folder.glob("cache/**/mutation-failed-*.log")
-    assert "$ make mutation" in kept.read_text()
+def test_only_the_gate_tests_on_the_wheel(repository):
+    for target in ("upgrade-check", "bench-instructions"):  # the last release, its baseline, is not optimized either
+        repository.let(target, 'echo "wheel=$WHEEL" >>ran')
+    assert "wheel=1" in repository.check("gate", "upgrade")[2]
+    assert "wheel=" in repository.check("platforms", "speed", WHEEL="1")[2]
 
 
-def test_options_of_the_targets_do_not_reach_a_stage(repository):
-    assert repository.check("slow", ROWS="few", QUORATE_PURE="1", PYTEST_ADDOPTS="-k few")[2] == ["slow"]
+def test_uncommitted_change_is_refused_before_and_after_the_run(repository):
+    repository.let("mutation", "touch edited.py")
+    assert repository.check("gate", "mutation")[0] == 1
+    assert "The checkout changed" in repository.output
+    assert repository.check("gate") == (1, {}, [])
+    assert "edited.py" in repository.output
 
 
-def test_change_outdates_only_the_stages_that_it_is_an_input_of(repository):
-    repository.check("slow", "soak")
-    repository.commit("src/quorate/console/app.py", "fix")
-    assert repository.check("slow", "soak")[2] == ["slow"]
+def test_stage_of_another_part_is_refused(repository):
+    assert repository.check("gate", "cluster") == (2, {}, [])
+    assert re.search("^platforms: .*cluster", repository.output, re.MULTILINE)
 
 
-def test_search_is_short_until_the_fixes_since_its_full_run_are_no_longer_narrow(repository):
-    repository.check("soak")
-    for number, expected in enumerate(["soak--short", "soak--short", "soak", "soak--short"]):
-        repository.commit(f"src/fix{number}.py", "line\n" * 100)
-        assert repository.check("soak") == (0, {"soak": "passed"}, [expected])
-    assert repository.check("soak")[2] == []
-    assert repository.check("soak", "--full")[2] == ["soak"]
+def test_search_goes_on_with_new_seeds_and_reports_each_failure(repository):
+    repository.let("fuzz", "exit 1")
+    repository.let("corruption", 'test "$(grep -c fuzz ran)" -lt 3 || kill -INT 0')
+    status, table, ran = repository.check("searches", "fuzz", "corruption")
+    seeds = [line.split()[1] for line in ran if line.startswith("fuzz")]
+    assert (status, table["fuzz"], len(set(seeds))) == (1, "FAILED", len(seeds))
+    assert re.findall(r"FAILED: make fuzz SEED=(\d+)", repository.output.partition("MINUTES\n")[2]) == seeds
 
 
-@pytest.mark.parametrize(
-    ("name", "text"), [("src/quorate/version.py", "next"), ("requirements.lock", "newer"), ("src/table.gz", "\0")]
-)
-def test_new_release_dependency_or_binary_file_needs_a_full_search(repository, name, text):
-    repository.check("soak")
-    repository.commit(name, text)
-    assert repository.check("soak")[2] == ["soak"]
+def test_searches_share_the_time_and_stop_when_it_is_used():
+    runs, lengths = [], {"soak": 1500, "sim": 100, "crash": 300}
+    for name, commands in TOOL["rounds"](list(lengths), 60, runs):
+        runs.append(TOOL["Run"](name, commands[0], ROOT, seconds=lengths[name]))
+    assert [TOOL["seconds_of"](runs, name) for name in lengths] == [1500, 1000, 1200]
 
 
-def test_failed_search_is_repeated_in_the_same_form_and_with_the_same_seed(repository):
-    for form in ("soak", "soak--short"):
-        repository.commit("src/code.py", "bug")
-        (repository.folder / "broken").touch()
-        status, _, ran = repository.check("soak", "crash")
-        assert (status, ran[0]) == (1, form)
-        repository.commit("src/code.py", "fix")
-        (repository.folder / "broken").unlink()
-        assert repository.check("soak", "crash") == (0, {"soak": "passed", "crash": "passed"}, ran)
+def test_search_that_gets_no_time_is_not_a_pass(repository):
+    status, table, _ = repository.check("searches", "sim", "fuzz", "--minutes=1e-9")
+    assert (status, table) == (1, {"sim": "passed", "fuzz": "not run"})
 
 
-MEMBER = "src/quorate/cli/etcd/*.py src/quorate/runtime/*.py src/quorate/ops/backup/agent/*.py"
-PROGRAMS = {
-    "upgrade": f"{MEMBER} tests/compat/released/upgrade.py",
-    "kubernetes": f"{MEMBER} tests/compat/kubernetes/test_*.py",
-    "crash": f"{MEMBER} tests/e2e/crash/harness.py",
-    "sim": "src/quorate/sim/*.py tests/sim/archive/__main__.py",
-    "soak": f"{MEMBER} bench/soak/*.py",
-    "etcd-suites": f"{MEMBER} src/quorate/cli/etcd?tl/*.py tools/raft_scripts.py",
-    "mutation": f"{MEMBER} tests/mutation/*.py tests/sim/*.py",
-    "containers": f"{MEMBER} tests/containers/*.py",
-    "cluster": f"{MEMBER} tests/cluster/**/*.py",
-    "guests": f"{MEMBER} tests/guests/**/*.py tools/smoke.py",
-    "speed": f"{MEMBER} bench/instructions.py bench/rates.py",
-    "differential": f"{MEMBER} tests/compat/differential/*.py tests/compat/*/test_walk.py tests/*/auth/test_diff*.py",
-}
+@pytest.mark.parametrize("part", COMMANDS)
+def test_every_command_names_targets_and_variables_of_the_makefile(part):
+    makefile = (ROOT / "Makefile").read_text()
+    targets = set(re.findall(r"^([a-z][\w-]*):.* ## ", makefile, re.MULTILINE))
+    known = targets | set(re.findall(r"\$\(([A-Z_]+)\)", makefile))
+    assert {word.partition("=")[0] for command in COMMANDS[part] for word in shlex.split(command)} - known == set()
 
 
-@functools.cache
-def imported_by(path):
-    """Return the files of the project's modules that a file imports, also inside its functions."""
-    if path == "src/quorate/cli/__init__.py":  # each entry point imports only its own program, which PROGRAMS names
-        return set()
-    statement = r"(?m)^ *(?:from|import) ((?:quorate|tests|bench)[\w.]*)(?: import (\([^)]*|.*))?"
-    files = set()
-    for module, names in re.findall(statement, (ROOT / path).read_text()):
-        stem = ("src/" if module.startswith("quorate") else "") + module.replace(".", "/")
-        files |= {f"{stem}.py", *(f"{stem}/{name}.py" for name in ["__init__", *re.findall(r"\w+", names)])}
-    return {name for name in files if os.path.exists(f"{ROOT}/{name}")}
-
-
-@pytest.mark.parametrize("name", PROGRAMS)
-def test_inputs_of_a_stage_exist_and_include_what_it_imports(name):
-    pathspecs = runpy.run_path(str(ROOT / "tools/release_check.py"))["stages"](0)[name].pathspecs
-    assert [each for each in pathspecs if not any(ROOT.glob(each.removeprefix(":!")))] == []
-    used = {str(path.relative_to(ROOT)) for pattern in PROGRAMS[name].split() for path in ROOT.glob(pattern)}
-    while more := set().union(*map(imported_by, used)) - used:
-        used |= more
-    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "--", *pathspecs]
-    assert used - set(subprocess.check_output(command, cwd=ROOT, text=True).splitlines()) == set()
+def test_every_search_for_faults_is_run_by_some_part():
+    sections = re.findall(r"^##@ (?:Inject|Compare).*?(?=^##@)", (ROOT / "Makefile").read_text(), re.M | re.S)
+    targets = set(re.findall(r"^([a-z][\w-]*):.* ## ", "".join(sections), re.MULTILINE))
+    assert targets - {command.split()[0] for commands in COMMANDS.values() for command in commands} == {"upstream"}
