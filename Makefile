@@ -247,7 +247,7 @@ upgrade-check: build .venv/.dev ## Upgrade a cluster from the last release and b
 # Outside the checkout, and with the ranges of pyproject.toml instead of the lock file, as a user installs.
 install-check: dist ## Install the wheel, and then the last commit from its git URL; each must start a member
 	folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && cd "$$folder" && \
-	for package in "$(CURDIR)"/dist/quorate-*.whl "git+$(CHECKOUT_URL)"; do \
+	for package in "$(CURDIR)"/dist/quorate_etcd-*.whl "git+$(CHECKOUT_URL)"; do \
 	  "$(CURDIR)/$(BIN)/python" -m venv --clear env && env/bin/pip install -q "$$package" && \
 	  env/bin/python "$(CURDIR)/tools/smoke.py" compiled || exit 1; done
 
@@ -377,7 +377,7 @@ endif
 # The stamp of dist/ also covers the interpreter, the training and the sdist's files. Both distributions must exist.
 DIST_FILES := .venv/pyvenv.cfg Makefile MANIFEST.in README.md CHANGELOG.md LICENSE NOTICE tools/backend.py tools/smoke.py tools/train.py
 DIST = $(BUILD) $(call checksum,$(DIST_FILES) 2>/dev/null)
-ifneq ($(DIST) 2,$(shell cat dist/.built 2>/dev/null) $(words $(wildcard dist/quorate-*)))
+ifneq ($(DIST) 2,$(shell cat dist/.built 2>/dev/null) $(words $(wildcard dist/quorate_etcd-*)))
 .PHONY: dist/.built
 endif
 
@@ -386,8 +386,10 @@ endif
 	$(LOCKED) $(BIN)/python tools/install.py
 	echo '$(BUILD)' >$@
 
-# The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do.
+# The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do,
+# except one under the distribution's former name.
 .venv/.commands: pyproject.toml requirements.lock | .venv/.base
+	test ! -e .venv/lib/python*/site-packages/quorate-*.dist-info || rm -f .venv/.built
 	test -e .venv/.built || $(LOCKED) QUORATE_PURE=1 $(BIN)/python tools/install.py
 	touch $@
 

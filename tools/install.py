@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import sysconfig
 import time
 from pathlib import Path
 
@@ -21,7 +22,10 @@ def main() -> int:
                 print(f"{time.monotonic() - start:4.0f} s  {line.strip()}", flush=True)
     if pip.returncode:
         print("".join(log), file=sys.stderr)
-    return pip.returncode
+        return pip.returncode
+    # pip has not removed a version that was installed under another name.
+    cleanup = Path(sysconfig.get_path("platlib"), "quorate", "_cleanup.py")
+    return subprocess.call([sys.executable, "-I", cleanup])
 
 
 if __name__ == "__main__":

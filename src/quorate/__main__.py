@@ -10,5 +10,5 @@ if __name__ == "__main__":
             raise
         if sys.platform == "win32":
             raise SystemExit("Quorate's server and commands do not run on Windows; only its client does") from None
-        raise SystemExit("the package quorate-client has no commands; install the package quorate instead") from None
+        raise SystemExit("the package quorate-client has no commands; install quorate-etcd instead") from None
     run_quorate()

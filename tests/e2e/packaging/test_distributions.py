@@ -15,13 +15,14 @@ import pytest
 
 from quorate.version import VERSION
 from tests.support.internal_errors import check_output
-from tests.support.oracle import ROOT
+from tests.support.oracle import CACHE, ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
 COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate", "quorate-benchmark", "quorate-certs"}
+FORMER_RELEASE = "83c3ee77548a5f5237decea7417aa312b9d96a78"
 PRINT_SERVER_MODULES = """
 import sys
 from quorate.client import BlockingClient
@@ -44,10 +45,8 @@ def run(*command: str | Path, **env: str) -> str:
     return done.stdout
 
 
-@pytest.fixture(scope="module")
-def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sdist, built from a copy of the tree without the files that git ignores."""
-    tree = tmp_path_factory.mktemp("tree")
+def copy_checkout(tree: Path) -> None:
+    """Copy the source tree without the files that git ignores."""
     listed = subprocess.run(
         ["git", "ls-files", "-co", "--exclude-standard"], cwd=ROOT, capture_output=True, text=True, check=True
     )
@@ -55,10 +54,17 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
         if (ROOT / name).is_file():
             (tree / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, tree / name)
+
+
+@pytest.fixture(scope="module")
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The sdist, built from a copy of the tree."""
+    tree = tmp_path_factory.mktemp("tree")
+    copy_checkout(tree)
     build = "from setuptools import build_meta; build_meta.build_sdist('dist')"
     subprocess.run([sys.executable, "-c", build], cwd=tree, check=True, capture_output=True)
     (made,) = (tree / "dist").iterdir()
-    assert made.name == f"quorate-{VERSION}.tar.gz"
+    assert made.name == f"quorate_etcd-{VERSION}.tar.gz"
     return made
 
 
@@ -137,10 +143,10 @@ def test_a_type_checker_sees_the_fields_of_protobuf_messages(env: Path, tmp_path
 def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         names = archive.namelist()
-        scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
-    others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
-    assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
-    assert f"quorate-{VERSION}.dist-info/licenses/NOTICE" in names
+        scripts = archive.read(f"quorate_etcd-{VERSION}.dist-info/entry_points.txt").decode()
+    others = {name for name in names if not name.startswith(("quorate/", f"quorate_etcd-{VERSION}.dist-info/"))}
+    assert others == {f"quorate_etcd-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
+    assert f"quorate_etcd-{VERSION}.dist-info/licenses/NOTICE" in names
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
     assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)
@@ -155,6 +161,53 @@ def test_sdist_compiles_into_a_wheel_that_serves(sdist: Path, tmp_path: Path) ->
     install(tmp_path / "env", build_wheel(sdist, tmp_path, QUORATE_OPT="0"))
     assert list(tmp_path.glob("env/lib/*/site-packages/quorate/server/consensus/raft_loop.*.so"))
     assert serves(tmp_path / "env", tmp_path)
+
+
+@pytest.fixture
+def former(tmp_path: Path) -> Path:
+    """A checkout whose .venv holds a compiled 0.4.0, the last release under the name `quorate`."""
+    build = CACHE / f"build-{FORMER_RELEASE}"
+    if not (build / ".complete").exists():
+        run("make", "-C", ROOT, build / ".complete")
+    tree = tmp_path / "checkout"
+    copy_checkout(tree)
+    shutil.copytree(build / ".venv", tree / ".venv", symlinks=True)
+    for script in (tree / ".venv/bin").iterdir():  # otherwise the copy's pip would change the original
+        if not script.is_symlink():
+            script.write_bytes(script.read_bytes().replace(bytes(build), bytes(tree)))
+    assert run(tree / ".venv/bin/pip", "--version").split()[3].startswith(str(tree))
+    assert list(tree.glob(".venv/lib/*/site-packages/quorate/errors.*.so"))
+    return tree
+
+
+def package_files(env: Path) -> set[Path]:
+    """Return the files and folders of the package, and the folders of its metadata."""
+    paths = [*env.glob("lib/*/site-packages/quorate*"), *env.glob("lib/*/site-packages/quorate/**/*")]
+    return {Path(*path.relative_to(env).parts[3:]) for path in paths if "__pycache__" not in path.parts}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("target", ["build", ".venv/.commands"], ids=["make build", "make test"])
+def test_make_upgrades_the_former_distribution(former: Path, env: Path, target: str) -> None:
+    run("make", "-C", former, target, QUORATE_PURE="1", MAKEFLAGS="")
+    assert package_files(former / ".venv") == package_files(env)
+    assert serves(former / ".venv", former)
+
+
+@pytest.mark.slow
+def test_pip_upgrades_the_former_distribution_with_the_printed_command(former: Path, env: Path, wheel: Path) -> None:
+    upgraded = former / ".venv"
+    run(upgraded / "bin/pip", "install", "--upgrade", "--no-compile", wheel)
+    printed = set()
+    for name in COMMANDS:
+        done = subprocess.run([upgraded / "bin" / name, "--help"], capture_output=True, text=True, check=False, env={})
+        assert (done.returncode, done.stdout, "installed over quorate 0.4.0" in done.stderr) == (1, "", True), name
+        printed.add(done.stderr.splitlines()[-1])
+    (command,) = printed
+    run("sh", "-c", command)
+    run(upgraded / "bin/pip", "uninstall", "-y", "quorate")  # this must no longer delete anything
+    assert package_files(upgraded) == package_files(env)
+    assert serves(upgraded, former)
 
 
 def test_sdist_has_no_unexpected_top_level_files(sdist: Path) -> None:
