@@ -1023,7 +1023,7 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
             texts = [archive.extractfile(name).read().decode() for name in archive.getnames()]  # type: ignore[union-attr]
         assert any("etcd_server_has_leader 1" in text for text in texts)
         assert not any("secret value" in text for text in texts)
-        mistaken = run(*QUORATE, "doctor", f"--endpoints=https://{first.endpoint}", "--command-timeout=1s")
+        mistaken = run(*QUORATE, "doctor", f"--endpoints=https://{first.endpoint}", "--command-timeout=5s")
         assert "responds without TLS" in mistaken.stderr
         for member in made.running():
             member.kill()

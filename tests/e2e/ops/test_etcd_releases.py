@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import grpc
 import pytest
@@ -36,6 +39,13 @@ def enable_auth(member: Member) -> str:
         return unary(channel, "Auth/Authenticate")(AuthenticateRequest(name="root", password="secret"), 20).token
 
 
+def responses(lines: Iterable[str]) -> Iterator[dict[str, Any]]:
+    """Yield the moments that `top` prints once every member has responded or failed."""
+    for moment in map(json.loads, lines):
+        if all(each["error"] != "waiting for the first response" for each in moment["members"]):
+            yield moment
+
+
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
@@ -52,9 +62,7 @@ def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
         command = [*QUORATE_ETCDCTL, *flags, "--command-timeout=1s", "top", "-w", "json"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
             assert top.stdout is not None
-            for moment in map(json.loads, top.stdout):
-                if all(each["error"] not in ("", "waiting for the first response") for each in moment["members"]):
-                    break
+            moment = next(each for each in responses(top.stdout) if all(one["error"] for one in each["members"]))
             top.terminate()
         down = {each["endpoint"]: each["down"] for each in moment["members"]}
         assert down == {each.endpoint: each is not first for each in made.members}
@@ -90,7 +98,7 @@ def test_diagnostic_commands_work_with_a_jwt(kind: str, tmp_path: Path) -> None:
         command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, "top"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
             assert top.stdout is not None
-            moment = json.loads(top.stdout.readline())
+            moment = next(responses(top.stdout))
             top.terminate()
         assert (moment["leader"], moment["members"][0]["error"]) == ("m1", "")
         with console(member.endpoint, *flags) as served:
@@ -114,7 +122,7 @@ def run_all_diagnostics(member: Member) -> None:
     command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:
         assert top.stdout is not None
-        assert [json.loads(top.stdout.readline())["leader"] for _ in range(3)][2]
+        assert [moment["leader"] for moment in islice(responses(top.stdout), 3)][2]
         top.terminate()
     with console(member.endpoint) as served:
         for page in ("pulse", "findings", "findings?again", "level?in=", "value?key=a", "history?key=a", "space?in="):
