@@ -1,4 +1,7 @@
-"""Install the package into this Python's environment with pip, and print the progress: `make build`."""
+"""Install the package into this Python's environment with pip, and print the progress: `make build`.
+
+Arguments for pip, such as a wheel, take the place of the checkout.
+"""
 
 import subprocess
 import sys
@@ -11,7 +14,7 @@ PROGRESS_PREFIXES = ("quorate: ", "Collecting ", "Building ", "Successfully ")
 
 
 def main() -> int:
-    command = [sys.executable, "-m", "pip", "install", "-v", "--disable-pip-version-check", str(ROOT)]
+    command = [sys.executable, "-m", "pip", "install", "-v", "--disable-pip-version-check", *(sys.argv[1:] or [ROOT])]
     start = time.monotonic()
     log = []
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as pip:

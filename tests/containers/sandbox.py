@@ -144,7 +144,7 @@ def wheel_options() -> list[str]:
     """Return the options that make a build install the wheel in dist/, or none if it must compile the source."""
     if os.environ.get("QUORATE_WHEEL") != "1":
         return []
-    wheel = next(ROOT.glob("dist/quorate-*-cp311-*.whl"), None)
+    wheel = next(ROOT.glob("dist/quorate_etcd-*-cp311-*.whl"), None)
     if wheel is None:
         print("sandbox: dist/ has no wheel for Python 3.11, so the image compiles the source", file=sys.stderr)
         return []

@@ -66,7 +66,7 @@ def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Pat
     env = {**os.environ, "PYTHONPATH": "tools", "QUORATE_PURE": "1"}
     done = subprocess.run(build, cwd=tmp_path / "source", env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
-    (wheel,) = (tmp_path / "source" / "dist").glob("quorate-*.whl")
+    (wheel,) = (tmp_path / "source" / "dist").glob("quorate_etcd-*.whl")
     with zipfile.ZipFile(wheel) as archive:
         assert any(name.endswith(".dist-info/licenses/LICENSE") for name in archive.namelist())
     assert {path.name for path in (tmp_path / "usr/share/doc/quorate").iterdir()} == {"LICENSE", "NOTICE"}

@@ -49,12 +49,15 @@ def test_lint_and_test_do_not_build_after_an_edit(tree):
     assert "install.py" in make(tree, "--dry-run", "check")
 
 
-@pytest.mark.parametrize("name", [MODULE, "dist/quorate-1.whl"])
+@pytest.mark.parametrize("name", [MODULE, "dist/quorate_etcd-1.whl"])
 def test_stages_share_the_optimized_wheel_until_it_is_outdated_or_deleted(tree, name):
     stages = ("--dry-run", "install-check", "containers", "WHEEL=1")
     write_stamp = make(tree, "--dry-run", "dist").splitlines()[-1]
     subprocess.run(
-        f"mkdir dist; touch dist/quorate-1.whl dist/quorate-1.tar.gz; {write_stamp}", shell=True, cwd=tree, check=True
+        f"mkdir dist; touch dist/quorate_etcd-1.whl dist/quorate_etcd-1.tar.gz; {write_stamp}",
+        shell=True,
+        cwd=tree,
+        check=True,
     )
     assert "pip wheel" not in make(tree, *stages)
     (tree / name).unlink()
