@@ -2,10 +2,9 @@
 
 A run has one model. It applies committed entries in order and keeps every version of every key, the events of every
 revision, and all responses. The checkers use it to find what a client should have seen. It shares no logic with the
-server.
+server, so the unit tests of transactions and ranges also use it as their reference.
 
-Not modeled: compares of values, leases or ranges, and reads at old revisions inside transactions.
-Users and roles are in `auth_model`.
+Only a transaction's response has headers, with revisions. Users and roles are in `auth_model`.
 """
 
 from __future__ import annotations
@@ -36,6 +35,7 @@ from quorate.proto.rpc_pb2 import (
     RangeRequest,
     RangeResponse,
     RequestOp,
+    ResponseHeader,
     ResponseOp,
     TxnRequest,
     TxnResponse,
@@ -43,9 +43,16 @@ from quorate.proto.rpc_pb2 import (
 from quorate.sim.auth_model import CHANGES, Auth, Refused, require, within
 
 _NOSPACE = 1
-_FIELDS = {Compare.VERSION: "version", Compare.CREATE: "create_revision", Compare.MOD: "mod_revision"}
+_FIELDS = {
+    Compare.VERSION: "version",
+    Compare.CREATE: "create_revision",
+    Compare.MOD: "mod_revision",
+    Compare.VALUE: "value",
+    Compare.LEASE: "lease",
+}
 _SORT_FIELDS = {
     RangeRequest.KEY: "key",
+    RangeRequest.VERSION: "version",
     RangeRequest.MOD: "mod_revision",
     RangeRequest.VALUE: "value",
     RangeRequest.CREATE: "create_revision",
@@ -207,20 +214,39 @@ class Model:
             self._check_space()
         for op in [RequestOp(request_txn=request), *ops]:
             self._permit(op)
-        self.walk(request, self.rev, self._check_op)
-        return self.walk(request, self.rev, self._execute_op)
+        self.walk(request, self.rev, partial(self._check_op, set()))
+        response = self.walk(request, self.rev, self._execute_op)
+        response.header.revision = self._pending_rev()
+        return response
 
-    def _check_op(self, op: RequestOp) -> ResponseOp:
+    def _check_op(self, deleted: set[bytes], op: RequestOp) -> ResponseOp:
+        """Check one operation. `deleted` tracks the keys that the transaction's earlier operations delete."""
         if op.HasField("request_put"):
-            self._check_put(op.request_put)
+            put = op.request_put
+            self._check_put(put)
+            require(not (put.ignore_value or put.ignore_lease) or put.key not in deleted, KEY_NOT_FOUND)
+            deleted.discard(put.key)
+        elif op.HasField("request_delete_range"):
+            delete = op.request_delete_range
+            deleted.update(kv.key for kv in self.select(delete.key, delete.range_end, self.rev))
+        else:
+            self.check_revision(op.request_range.revision)
         return ResponseOp()
 
     def _execute_op(self, op: RequestOp) -> ResponseOp:
         if op.HasField("request_put"):
-            return ResponseOp(response_put=self._put(op.request_put))
-        if op.HasField("request_delete_range"):
-            return ResponseOp(response_delete_range=self._delete(op.request_delete_range))
-        return ResponseOp(response_range=self.range(op.request_range, self.rev + 1))
+            response = ResponseOp(response_put=self._put(op.request_put))
+        elif op.HasField("request_delete_range"):
+            response = ResponseOp(response_delete_range=self._delete(op.request_delete_range))
+        else:
+            response = ResponseOp(response_range=self.range(op.request_range, self.rev + 1))
+        ((_, inner),) = response.ListFields()
+        inner.header.revision = self._pending_rev()
+        return response
+
+    def _pending_rev(self) -> int:
+        """Return the revision that includes the current entry's writes so far."""
+        return self.rev + 1 if self._events else self.rev
 
     def _permit(self, op: RequestOp) -> None:
         """Check the caller's permissions for one operation, but not for the operations nested in it."""
@@ -237,7 +263,7 @@ class Model:
         elif op.HasField("request_range"):
             check(Permission.READ, op.request_range.key, op.request_range.range_end)
         for compare in op.request_txn.compare:
-            check(Permission.READ, compare.key)
+            check(Permission.READ, compare.key, compare.range_end)
 
     def _permit_lease(self, lease_id: int) -> None:
         if lease_id in self.leases and not self.auth.is_admin(self._caller):
@@ -279,6 +305,11 @@ class Model:
 
     # -- Asking
 
+    def check_revision(self, rev: int) -> None:
+        """Raise Refused if a read at this revision fails now. 0 means the current revision."""
+        require(rev <= self.rev, FUTURE_REV)
+        require(rev == 0 or rev >= self.compact_rev, COMPACTED)
+
     def get(self, key: bytes, rev: int) -> KeyValue | None:
         versions = self.versions.get(key)
         if not versions:
@@ -292,7 +323,8 @@ class Model:
 
     def walk(self, request: TxnRequest, rev: int, execute: Callable[[RequestOp], ResponseOp]) -> TxnResponse:
         """Evaluate a transaction's compares at `rev`, nested ones too, and execute the operations that they choose."""
-        response = TxnResponse(succeeded=all(_holds(each, self.get(each.key, rev)) for each in request.compare))
+        succeeded = all(_holds(each, self.select(each.key, each.range_end, rev)) for each in request.compare)
+        response = TxnResponse(header=ResponseHeader(), succeeded=succeeded)
         for op in request.success if response.succeeded else request.failure:
             if op.HasField("request_txn"):
                 response.responses.append(ResponseOp(response_txn=self.walk(op.request_txn, rev, execute)))
@@ -301,13 +333,14 @@ class Model:
         return response
 
     def range(self, request: RangeRequest, rev: int) -> RangeResponse:
-        """Return a range's response at a revision. Revision filters are not supported."""
-        found = self.select(request.key, request.range_end, rev)
+        """Return a range's response at the revision that it requests, or else at `rev`."""
+        found = self.select(request.key, request.range_end, request.revision if request.revision > 0 else rev)
         response = RangeResponse(count=len(found))
         if request.count_only:
             return response
+        found = _candidates(request, found)
         found.sort(key=attrgetter(_SORT_FIELDS[request.sort_target]), reverse=request.sort_order == request.DESCEND)
-        if request.limit and len(found) > request.limit:
+        if 0 < request.limit < len(found):
             response.more = True
             found = found[: request.limit]
         for kv in found:
@@ -318,10 +351,26 @@ class Model:
         return response
 
 
-def _holds(compare: Compare, kv: KeyValue | None) -> bool:
-    """Return whether a compare of one key is true."""
+def _candidates(request: RangeRequest, found: list[KeyValue]) -> list[KeyValue]:
+    """Return the keys that a range sorts, before its limit applies."""
+    mod = request.min_mod_revision, request.max_mod_revision
+    create = request.min_create_revision, request.max_create_revision
+    if any(mod + create):
+        return [kv for kv in found if _between(kv.mod_revision, *mod) and _between(kv.create_revision, *create)]
+    # Without a sort order, etcd reads only one key more than the limit, even if it then sorts by another target.
+    return found[: request.limit + 1] if request.limit > 0 and request.sort_order == request.NONE else found
+
+
+def _between(rev: int, lowest: int, highest: int) -> bool:
+    return rev >= lowest and (not highest or rev <= highest)
+
+
+def _holds(compare: Compare, found: list[KeyValue]) -> bool:
+    """Return whether a compare is true for all keys of its range. A missing key has zeros, and no value."""
+    if not found and compare.target == Compare.VALUE:
+        return False
     field = _FIELDS[compare.target]
-    return bool(_RESULTS[compare.result](getattr(kv or KeyValue(), field), getattr(compare, field)))
+    return all(_RESULTS[compare.result](getattr(kv, field), getattr(compare, field)) for kv in found or [KeyValue()])
 
 
 def operations(request: TxnRequest) -> Iterator[RequestOp]:

@@ -1,4 +1,4 @@
-"""Compare transactions and ranges with the reference model in naive.py, and test their edge cases."""
+"""Compare transactions and ranges with the simulator's reference model, and test their edge cases."""
 
 from __future__ import annotations
 
@@ -8,13 +8,24 @@ import pytest
 
 from quorate import errors
 from quorate.errors import RpcError
-from quorate.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest
+from quorate.proto.rpc_pb2 import (
+    CompactionRequest,
+    Compare,
+    LeaseGrantRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+    TxnResponse,
+)
 from quorate.server.kv.deleted_keys import DeletedKeys
 from quorate.server.kv.ranges import run_range
 from quorate.server.kv.txn import is_read_only, is_serializable
 from quorate.server.shared.config import ServerConfig
+from quorate.sim.auth_model import Refused
+from quorate.sim.model import Model
 from tests.support.node import Node
-from tests.unit.server.naive import NaiveStore, Refused
 from tests.unit.server.readers import txn_at_once
 
 KEYS = [b"a", b"b", b"bb", b"c", b"d"]
@@ -97,22 +108,25 @@ def node() -> Node:
     return node
 
 
+def apply(model: Model, **request: object) -> object:
+    """Apply one request to the model, and return its response or its error."""
+    applied = model.apply(model.index + 1, 1, InternalRaftRequest(**request).SerializeToString(), True, 0)
+    return applied.error or applied.response
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_random_transactions_match_the_reference_model(seed: int) -> None:
     rng = random.Random(seed)
     parts = ServerConfig(range_part_rows=seed % 3 + 1, write_part_keys=(1, 2, 5, 2_000)[seed % 4])
     node = Node(config=parts).start()
-    node.grant(7, 100_000)
-    node.grant(8, 100_000)
+    model = Model(min_ttl_s=1)
+    for lease_id in (7, 8):
+        node.grant(lease_id, 100_000)
+        apply(model, lease_grant=LeaseGrantRequest(ID=lease_id, TTL=100_000))
     executor = node.server.applier.machine
-    model = NaiveStore({7, 8})
     for number in range(150):
         request = random_txn(rng, model.rev)
-        want: TxnResponse | RpcError
-        try:
-            want = model.txn(request)
-        except Refused as refused:
-            want = refused.error
+        want = apply(model, txn=request)
         got: TxnResponse | RpcError
         try:
             if is_read_only(request):
@@ -130,21 +144,21 @@ def test_random_transactions_match_the_reference_model(seed: int) -> None:
         if number % 40 == 39:
             rev = rng.randrange(max(2, model.compact_rev + 1), model.rev + 1)
             node.server.store.compact(rev, None)
-            model.compact_rev = rev
-    for key, kv in model.state.items():
-        assert node.server.lessor.lease_of(key) == kv.lease
-        assert not kv.lease or key in node.server.lessor.lookup(kv.lease).keys  # type: ignore[union-attr]
+            apply(model, compaction=CompactionRequest(revision=rev))
+    for kv in model.select(b"\0", b"\0", model.rev):
+        assert node.server.lessor.lease_of(kv.key) == kv.lease
+        assert not kv.lease or kv.key in node.server.lessor.lookup(kv.lease).keys  # type: ignore[union-attr]
 
 
-def check_range(node: Node, model: NaiveStore, request: RangeRequest) -> None:
+def check_range(node: Node, model: Model, request: RangeRequest) -> None:
     try:
-        want = model.range(request, model.state, model.rev)
+        model.check_revision(max(request.revision, 0))  # outside a transaction, a negative revision means 0
     except Refused as refused:
         with pytest.raises(RpcError, match=refused.error.text):
             run_range(node.server.store, request)
         return
     answer = run_range(node.server.store, request)
-    want.ClearField("header")
+    want = model.range(request, model.rev)
     assert answer.rev == model.rev
     assert type(want).FromString(answer.fields) == want, request
 

@@ -136,7 +136,7 @@ def _check_nothing(model: Model, op: Op, rev: int) -> str:
         expected: Message = execute(RequestOp(request_delete_range=op.request)).response_delete_range
     else:
         assert isinstance(op.request, TxnRequest)
-        expected = model.walk(op.request, rev, execute)
+        expected = _plain(model.walk(op.request, rev, execute))
     return "" if _plain(op.response) == expected else f"the response should be {expected}"
 
 
