@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import tracemalloc
 from collections.abc import Callable
 from functools import partial
 
@@ -698,15 +699,30 @@ def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: PeerClu
 
 
 def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: PeerCluster) -> None:
+    """Each copy needs memory, so the sum of each chunk's peak allocation counts the copied bytes."""
     connection = Http1Connection(cluster.handlers["m1"], Limits(), cluster.loop.monotonic_ns, "m2", TransportStats())
-    size = 32 << 20
+    size = 4 << 20
     headers = cluster.networks["m2"].identity.headers
     connection.receive(request_of(b"POST", "http://m1", "/raft/snapshot", headers, bytes(size))[:-size])
     connection.receive((size - 8).to_bytes(8, "big")[:1])
     connection.receive((size - 8).to_bytes(8, "big")[1:])
-    piece = bytes(4096)
-    for _ in range((size - 16) // 4096):
-        connection.receive(piece)
+    chunk = bytes(4096)
+    chunks, rest = divmod(size - 8, len(chunk))
+    allocated = 0
+    tracemalloc.start()
+    try:
+        for _ in range(chunks):
+            tracemalloc.reset_peak()
+            before, _ = tracemalloc.get_traced_memory()
+            connection.receive(chunk)
+            allocated += tracemalloc.get_traced_memory()[1] - before
+            assert allocated < 8 * size  # joining the chunks each time would copy 512 times the size
+    finally:
+        tracemalloc.stop()
+    # The header is decoded, and rejected as malformed, only when its last byte arrives.
+    assert not connection.take_output()
+    connection.receive(bytes(rest))
+    assert connection.take_output().startswith(b"HTTP/1.1 400 ")
 
 
 def test_malformed_snapshot_is_rejected_and_leaves_no_temporary_file(cluster: PeerCluster) -> None:
