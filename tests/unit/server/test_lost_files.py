@@ -9,7 +9,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.state import FILES_GONE
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node
-from tests.unit.server.cluster import SimulatedCluster
+from tests.support.peer_cluster import PeerCluster, put
 
 DETECTED_NS = 3 * CHECK_NS
 
@@ -66,13 +66,13 @@ def test_defragmentations_are_not_taken_for_a_deletion():
 
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_member_exits_once_the_others_have_continued_without_it(leads):
-    cluster = SimulatedCluster()
-    lost = cluster.leader() if leads else cluster.followers()[0]
+    cluster = PeerCluster(short_log=False)
+    lost = cluster.leader_server() if leads else cluster.followers()[0]
     other = next(server for server in cluster.servers.values() if server is not lost)
     delete(cluster.disks[lost.config.name], "directory")
     cluster.loop.advance(DETECTED_NS + 3 * SECOND)
     index = lost.node.raft.log.last_index()
-    answer = cluster.put(other, b"k", b"v")
+    answer = put(other, b"k", b"v")
     cluster.wait(answer)
     assert answer.error is None
     assert lost.node.raft.log.last_index() == index
@@ -82,8 +82,8 @@ def test_a_member_exits_once_the_others_have_continued_without_it(leads):
 
 @pytest.mark.parametrize("members", [2, 3])
 def test_members_stay_alive_if_a_quorum_has_lost_its_files(members):
-    cluster = SimulatedCluster()
-    lost = [*cluster.followers(), cluster.leader()][:members]
+    cluster = PeerCluster(short_log=False)
+    lost = [*cluster.followers(), cluster.leader_server()][:members]
     for server in lost:
         delete(cluster.disks[server.config.name], "directory")
         cluster.loop.advance(2 * SECOND)

@@ -10,8 +10,8 @@ from quorate.server.core import Server
 from quorate.server.shared.entry import COMPACTION
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Answer
+from tests.support.peer_cluster import PeerCluster, put
 from tests.unit.api.fakes import FakeCall
-from tests.unit.server.cluster import SimulatedCluster
 
 PUTS = 20
 VALUE = bytes(50_000)
@@ -42,12 +42,12 @@ class SlowCall(FakeCall):
         return sum(len(each.events) for each in responses), responses[-1].compact_revision > 0
 
 
-def lagging(cluster: SimulatedCluster, server: Server, agent: bool = False) -> SlowCall:
+def lagging(cluster: PeerCluster, server: Server, agent: bool = False) -> SlowCall:
     for _ in range(PUTS):
-        cluster.wait(cluster.put(cluster.leader(), b"k", VALUE))
+        cluster.wait(put(cluster.leader_server(), b"k", VALUE))
     cluster.loop.advance(SECOND)
     call = SlowCall(server, agent)
-    cluster.routers[server.member_id].methods[b"/etcdserverpb.Watch/Watch"].stream(call)
+    cluster.routers[server.config.name].methods[b"/etcdserverpb.Watch/Watch"].stream(call)
     call.receive(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k", start_revision=2)))
     return call
 
@@ -65,14 +65,14 @@ def defragment(server: Server) -> list[Exception | None]:
 
 
 @pytest.fixture
-def cluster() -> SimulatedCluster:
-    return SimulatedCluster()
+def cluster() -> PeerCluster:
+    return PeerCluster(short_log=False)
 
 
 @pytest.mark.parametrize("on_follower", [False, True])
 @pytest.mark.parametrize("queued", [False, True])
-def test_physical_compaction_cancels_a_slow_watcher(cluster: SimulatedCluster, on_follower: bool, queued: bool) -> None:
-    leader = cluster.leader()
+def test_physical_compaction_cancels_a_slow_watcher(cluster: PeerCluster, on_follower: bool, queued: bool) -> None:
+    leader = cluster.leader_server()
     server = cluster.followers()[0] if on_follower else leader
     call = lagging(cluster, server)
     if queued:
@@ -86,19 +86,19 @@ def test_physical_compaction_cancels_a_slow_watcher(cluster: SimulatedCluster, o
     assert call.outcome() == (0, True)
 
 
-def test_physical_compaction_waits_for_a_watcher_that_lags_briefly(cluster: SimulatedCluster) -> None:
-    call = lagging(cluster, cluster.leader())
-    answer = compact(cluster.leader(), physical=True)
+def test_physical_compaction_waits_for_a_watcher_that_lags_briefly(cluster: PeerCluster) -> None:
+    call = lagging(cluster, cluster.leader_server())
+    answer = compact(cluster.leader_server(), physical=True)
     cluster.loop.advance(STALLED_WATCH_NS // 2)
     assert call.outcome() == (PUTS, False)
     assert answer.response is not None
 
 
 @pytest.mark.parametrize("after_ns", [100 * MS, 10 * SECOND])
-def test_defragmentation_frees_what_a_waiting_compaction_deletes(cluster: SimulatedCluster, after_ns: int) -> None:
+def test_defragmentation_frees_what_a_waiting_compaction_deletes(cluster: PeerCluster, after_ns: int) -> None:
     follower = cluster.followers()[0]
     call = lagging(cluster, follower)
-    compact(cluster.leader(), physical=False)
+    compact(cluster.leader_server(), physical=False)
     cluster.loop.advance(after_ns)
     assert follower.store.compactor.busy()
     outcome = defragment(follower)
@@ -108,8 +108,8 @@ def test_defragmentation_frees_what_a_waiting_compaction_deletes(cluster: Simula
     assert call.outcome() == (0, True)
 
 
-def test_compaction_keeps_waiting_for_the_backup_agent(cluster: SimulatedCluster) -> None:
-    leader = cluster.leader()
+def test_compaction_keeps_waiting_for_the_backup_agent(cluster: PeerCluster) -> None:
+    leader = cluster.leader_server()
     agent = lagging(cluster, leader, agent=True)
     answer = compact(leader, physical=True)
     cluster.loop.advance(5 * SECOND)
