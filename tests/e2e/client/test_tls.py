@@ -3,78 +3,50 @@
 from __future__ import annotations
 
 import asyncio
-import datetime
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
-import trustme
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
-from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, Member, run, running, upstream_binary
+from tests.e2e.tls.certs import Authority, Pair
+from tests.e2e.tls.members import TlsMember, tls_member
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, run, running, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
+FAST_FLAGS = ["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]
 
 
-class TlsMember(Member):
-    """A member that requires client certificates."""
+def issue(folder: Path) -> tuple[Authority, Pair, Pair]:
+    """Create a new CA, and replace all certificate files. Return the CA, and the server's and the client's pair."""
+    ca = Authority(folder)
+    old = ca.issue("old", hosts=[], valid=timedelta(days=-1))
+    (folder / "expired.pem").write_bytes(old.key.read_bytes() + old.cert.read_bytes())
+    return ca, ca.issue("server", hosts=["127.0.0.1"]), ca.issue("client", "someone", hosts=[])
 
-    def __init__(self, kind: str, folder: Path) -> None:
-        super().__init__(kind)
-        self.folder = folder
-        self.ca, self.cert, self.key = (str(folder / name) for name in ("ca.pem", "client.pem", "client-key.pem"))
-        self.issue()
-        self.flags = [
-            f"--listen-client-urls=https://{self.endpoint}",
-            f"--advertise-client-urls=https://{self.endpoint}",
-            f"--cert-file={folder}/server.pem",
-            f"--key-file={folder}/server-key.pem",
-            f"--trusted-ca-file={self.ca}",
-            "--client-cert-auth",
-            "--bcrypt-cost=4",
-            "--heartbeat-interval=10",
-            "--election-timeout=100",
-        ]
 
-    def issue(self) -> None:
-        """Create a new CA, and replace all certificate files with ones that it has signed."""
-        ca = trustme.CA()
-        server, client = ca.issue_cert("127.0.0.1"), ca.issue_cert("someone@example.org", common_name="someone")
-        ca.cert_pem.write_to_path(self.ca)
-        client.cert_chain_pems[0].write_to_path(self.cert)
-        client.private_key_pem.write_to_path(self.key)
-        old = ca.issue_cert("someone@example.org", not_after=datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC))
-        old.private_key_and_cert_chain_pem.write_to_path(self.folder / "expired.pem")
-        server.cert_chain_pems[0].write_to_path(self.folder / "server.pem")
-        server.private_key_pem.write_to_path(self.folder / "server-key.pem")
-
-    def options(self) -> TlsOptions:
-        return TlsOptions(self.ca, self.cert, self.key)
-
-    def ready(self) -> None:
-        with BlockingClient(self.endpoint, tls=self.options(), timeout_s=20) as client:
-            client.get("ready")
+def options(member: TlsMember) -> TlsOptions:
+    return TlsOptions(str(member.authority.cert), str(member.client.cert), str(member.client.key))
 
 
 @pytest.fixture(scope="module", params=["upstream", "quorate"])
 def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsMember]:
-    member = TlsMember(request.param, tmp_path_factory.mktemp("tls"))
-    try:
-        member.start(wait=False)
-        member.ready()
+    """A member that requires client certificates."""
+    ca, server, client = issue(tmp_path_factory.mktemp("tls"))
+    flags = [*server.flags(), f"--trusted-ca-file={ca.cert}", "--client-cert-auth", *FAST_FLAGS]
+    with tls_member(request.param, ca, flags, client) as member:
         yield member
-    finally:
-        member.close()
 
 
 def test_asyncio_client_works_over_tls_and_fails_without_certificates(member: TlsMember) -> None:
     async def run() -> None:
         for endpoint in (member.endpoint, f"https://{member.endpoint}"):
-            async with Client(endpoint, tls=member.options()) as client:
+            async with Client(endpoint, tls=options(member)) as client:
                 await client.put("k", "v" * 1_000_000)
                 found = await client.get("k")
                 assert found is not None
@@ -88,16 +60,16 @@ def test_asyncio_client_works_over_tls_and_fails_without_certificates(member: Tl
 
 @pytest.mark.parametrize(("file", "reason"), [("", "certificate required"), ("expired.pem", "expired certificate")])
 def test_error_states_why_client_certificate_was_rejected(member: TlsMember, file: str, reason: str) -> None:
-    pair = str(member.folder / file) if file else ""
+    ca, pair = str(member.authority.cert), str(member.authority.folder / file) if file else ""
     # In TLS 1.3, the client finishes its handshake before the server checks the client certificate. The client
     # therefore sees the rejection only when it tries to read the server's HTTP/2 preface.
     text = f"error reading server preface: remote error: tls: {reason}"
     with (
-        BlockingClient(member.endpoint, tls=TlsOptions(member.ca, pair, pair), timeout_s=1) as client,
+        BlockingClient(member.endpoint, tls=TlsOptions(ca, pair, pair), timeout_s=1) as client,
         pytest.raises(EtcdError, match=text),
     ):
         client.get("k")
-    flags = [f"--cacert={member.ca}", *([f"--cert={pair}", f"--key={pair}"] if pair else [])]
+    flags = [f"--cacert={ca}", *([f"--cert={pair}", f"--key={pair}"] if pair else [])]
     # Retry with longer timeouts, because on a busy machine etcdctl can time out before the TLS handshake ends.
     for limit in ("1s", "5s", "30s"):
         endpoint = f"--endpoints=https://{member.endpoint}"
@@ -109,7 +81,7 @@ def test_error_states_why_client_certificate_was_rejected(member: TlsMember, fil
 
 
 def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
-    files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
+    files = member.etcdctl_tls_flags
     # The indexes of the flag combinations in `forms` with which etcdctl should succeed.
     succeeding = (0, 1, 3)
     forms = (
@@ -144,8 +116,8 @@ def test_certificate_common_name_authenticates_user_unless_password_is_given(
 ) -> None:
     monkeypatch.setattr("quorate.client.channel.AUTH_DISABLED_CACHE_S", 0)
     with (
-        BlockingClient(member.endpoint, tls=member.options()) as client,
-        BlockingClient(member.endpoint, tls=member.options(), user="root", password="toor") as early,
+        BlockingClient(member.endpoint, tls=options(member)) as client,
+        BlockingClient(member.endpoint, tls=options(member), user="root", password="toor") as early,
     ):
         early.get("other")
         client.user_add("root", "toor")
@@ -159,22 +131,22 @@ def test_certificate_common_name_authenticates_user_unless_password_is_given(
         # not as the user named in its certificate.
         early.put("other", "x")
     try:
-        with BlockingClient(member.endpoint, tls=member.options()) as someone:
+        with BlockingClient(member.endpoint, tls=options(member)) as someone:
             someone.put("some/thing", "x")
             with someone.watch("some/", prefix=True, start_revision=1) as watcher:
                 assert watcher.next(10) is not None
             with pytest.raises(PermissionDeniedError):
                 someone.put("other", "x")
-        with BlockingClient(member.endpoint, tls=member.options(), user="root", password="toor") as root:
+        with BlockingClient(member.endpoint, tls=options(member), user="root", password="toor") as root:
             root.put("other", "x")
     finally:
-        with BlockingClient(member.endpoint, tls=member.options(), user="root", password="toor") as root:
+        with BlockingClient(member.endpoint, tls=options(member), user="root", password="toor") as root:
             root.auth_disable()
 
 
 def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) -> None:
     async def run() -> None:
-        async with Client(member.endpoint, tls=member.options(), timeout_s=20) as client:
+        async with Client(member.endpoint, tls=options(member), timeout_s=20) as client:
             lease = await client.lease(30)
             await client.put("leased", "x", lease=lease.id)
             async with client.watch("hot/", prefix=True) as watcher:
@@ -182,9 +154,8 @@ def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) 
                     # Use SIGKILL, because after SIGTERM upstream etcd would wait several seconds for the open watch to
                     # end.
                     await asyncio.to_thread(member.kill)
-                    member.issue()
-                    await asyncio.to_thread(member.start, False)
-                    await asyncio.to_thread(member.ready)
+                    issue(member.authority.folder)
+                    await asyncio.to_thread(member.start)
                     while True:
                         try:
                             await client.put(f"hot/{number}", "x")
@@ -202,7 +173,7 @@ def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) 
 
 
 def test_benchmark_command_uses_tls_flags(member: TlsMember, capsys: pytest.CaptureFixture[str]) -> None:
-    files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
+    files = member.etcdctl_tls_flags
     args = ["put", "--total=50", "--clients=5", "--conns=2"]
     assert benchmark([f"--endpoints={member.endpoint}", *files, *args]) == 0
     assert "Error distribution" not in capsys.readouterr().out
@@ -217,7 +188,7 @@ def test_client_renews_expired_jwt_tokens(kind: str, tmp_path: Path) -> None:
     (tmp_path / "key.pem").write_bytes(private.private_bytes(pem, pkcs8, serialization.NoEncryption()))
     (tmp_path / "pub.pem").write_bytes(private.public_key().public_bytes(pem, public.SubjectPublicKeyInfo))
     token = f"--auth-token=jwt,pub-key={tmp_path}/pub.pem,priv-key={tmp_path}/key.pem,sign-method=RS256,ttl=1s"
-    with running(kind, flags=[token, "--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]) as member:
+    with running(kind, flags=[token, *FAST_FLAGS]) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
             client.user_grant_role("root", "root")
