@@ -4,72 +4,35 @@ from __future__ import annotations
 
 import functools
 import json
-import os
-import pty
 import re
-import select
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from tests.compat.etcdctl.comparison import ClientComparison
-from tests.support.oracle import Member, environment, upstream_binary
+from tests.support.oracle import environment, running, upstream_binary
 from tests.support.ports import free_port
+from tests.support.terminal import Terminal
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 V3 = {"ETCDCTL_API": "3"}
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 
 
-class Terminal:
-    """A command that runs on its own pseudo-terminal."""
-
-    def __init__(self, words: Sequence[str], cwd: str, env: dict[str, str] | None = None) -> None:
-        self._master, slave = pty.openpty()
-        full = {**environment(), "TERM": "xterm", "COLUMNS": "100", **(env or {})}
-        full = {name: value for name, value in full.items() if name != "NO_COLOR" or (env or {}).get("NO_COLOR")}
-        self.process = subprocess.Popen(words, stdin=slave, stdout=slave, stderr=slave, env=full, cwd=cwd)
-        os.close(slave)
-        self.text = ""
-
-    def read(self, until: str = "", timeout_s: float = 30) -> str:
-        """Read until the text `until` appears or the command exits."""
-        end = time.monotonic() + timeout_s
-        while not until or until not in self.text:
-            assert time.monotonic() < end, self.text
-            if not select.select([self._master], [], [], 0.2)[0]:
-                continue
-            try:
-                data = os.read(self._master, 65536)
-            except OSError:  # The command has exited and closed the terminal.
-                break
-            if not data:
-                break
-            self.text += data.decode(errors="replace").replace("\r\n", "\n")
-        return self.text
-
-    def type(self, text: str) -> None:
-        os.write(self._master, text.encode())
-
-    def close(self) -> int:
-        self.process.kill()
-        code = self.process.wait()
-        os.close(self._master)
-        return code
+def on_terminal(words: Sequence[str], cwd: str | Path, env: dict[str, str] | None = None) -> Terminal:
+    inherited = {name: value for name, value in environment().items() if name != "NO_COLOR"}
+    return Terminal(words, {**inherited, "COLUMNS": "100", **(env or {})}, columns=100, cwd=cwd, term="xterm")
 
 
 def run_on_terminal(clients: ClientComparison, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
     member = clients.quorate_on_upstream.member
-    terminal = Terminal([*ETCDCTL, f"--endpoints={member.endpoint}", *words], member.owned, env)
-    text = terminal.read()
-    code = terminal.process.wait(10)
-    terminal.close()
-    return text, code
+    with on_terminal([*ETCDCTL, f"--endpoints={member.endpoint}", *words], member.owned, env) as terminal:
+        code = terminal.end()
+        return terminal.output, code
 
 
 def test_output_on_terminal_equals_output_in_pipe(clients: ClientComparison) -> None:
@@ -95,9 +58,9 @@ def test_errors_include_hint_only_on_terminal(clients: ClientComparison) -> None
     )
     assert "set ETCDCTL_API=2 for the v2 flags" in run_on_terminal(clients, "--ca-file=x", "member", "list", env=V3)[0]
     dead = [*ETCDCTL, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
-    terminal = Terminal(dead, clients.quorate_on_upstream.member.owned)
-    assert "  Try: check that the member is running" in terminal.read()
-    terminal.close()
+    with on_terminal(dead, clients.quorate_on_upstream.member.owned) as terminal:
+        terminal.end()
+    assert "  Try: check that the member is running" in terminal.output
     piped = clients.quorate_on_upstream.run(["lease", "revoke", "1234"])
     assert "Try" not in piped.stderr
 
@@ -116,24 +79,22 @@ def test_snapshot_commands_show_progress_bar_only_on_terminal(clients: ClientCom
 
 
 def test_watch_on_terminal_reports_lost_connection_and_resumes() -> None:
-    member = Member("quorate").start()
-    terminal = Terminal([*ETCDCTL, f"--endpoints={member.endpoint}", "watch", "k", "--rev=1"], member.owned)
-    try:
+    with (
+        running("quorate") as member,
+        on_terminal([*ETCDCTL, f"--endpoints={member.endpoint}", "watch", "k", "--rev=1"], member.owned) as terminal,
+    ):
         put = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "put", "k"]
         subprocess.run([*put, "first"], check=True, capture_output=True)
-        terminal.read("first\n")
+        terminal.expect("first\n")
         member.stop()
-        terminal.read("connection lost; the watch will resume from revision 3")
+        terminal.expect("connection lost; the watch will resume from revision 3")
         member.start()
         subprocess.run([*put, "second"], check=True, capture_output=True)
-        text = terminal.read("second\n")
-        assert text.count("connection lost") == 1
-        assert text.count("PUT\nk\n") == 2
+        terminal.expect("second\n")
+        assert terminal.output.count("connection lost") == 1
+        assert terminal.output.count("PUT\nk\n") == 2
         subprocess.run([*put[:2], "del", "k"], check=True, capture_output=True)
-        terminal.read("DELETE\nk\n\n")
-    finally:
-        terminal.close()
-        member.close()
+        terminal.expect("DELETE\nk\n\n")
 
 
 @functools.cache
@@ -163,15 +124,13 @@ def test_bash_completes_commands_and_flags(
         clients.quorate_on_upstream.run(["completion", "bash"], endpoint=False).stdout
         == (tmp_path / "etcdctl").read_text()
     )
-    shell = Terminal(["bash", "--norc", "--noprofile", "-i"], str(tmp_path), {"PS1": "ready> ", "HOME": str(tmp_path)})
-    try:
-        shell.read("ready> ")
+    env = {"PS1": "ready> ", "HOME": str(tmp_path)}
+    with on_terminal(["bash", "--norc", "--noprofile", "-i"], tmp_path, env) as shell:
+        shell.expect("ready> ")
         shell.type("bind 'set enable-bracketed-paste off'; . ./etcdctl; . ./etcdutl; echo sourced-$?\n")
-        shell.read("sourced-0\nready> ")
+        shell.expect("sourced-0\nready> ")
         shell.type(f"{typed}\t")
-        shell.read(completed)
-    finally:
-        shell.close()
+        shell.expect(completed)
 
 
 @pytest.mark.parametrize("name", ["zsh", "fish"])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -10,7 +9,7 @@ import pytest
 
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from tests.e2e.cli.commands import output, run
-from tests.e2e.cli.terminal import TerminalProcess
+from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
@@ -69,12 +68,11 @@ def test_completion_script_offers_commands_flags_and_values(shell: str, tmp_path
 
 @pytest.mark.parametrize(("shell", "flag"), [("bash", "--norc"), ("zsh", "-f")])
 def test_tab_key_completes_in_interactive_shell(shell: str, flag: str, tmp_path: Path) -> None:
-    env = {"HOME": str(tmp_path), "TERM": "xterm", "PS1": "ready> "}
-    terminal = TerminalProcess([write_script(shell, shell, tmp_path), flag, "-i"], tmp_path, env)
+    env = {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin", "PS1": "ready> "}
     (tmp_path / "authority.pem").touch()
-    try:
+    with Terminal([write_script(shell, shell, tmp_path), flag, "-i"], env, cwd=tmp_path, term="xterm") as terminal:
         terminal.expect("ready> ")
-        os.write(terminal.terminal, b'. ./script.ps1; quorate() { echo "ran: $*."; }; echo loaded-$?\n')
+        terminal.type('. ./script.ps1; quorate() { echo "ran: $*."; }; echo loaded-$?\n')
         terminal.expect("loaded-0")
         for typed, completed in {
             "doc\t--expl\t": "doctor --explain",
@@ -83,7 +81,5 @@ def test_tab_key_completes_in_interactive_shell(shell: str, flag: str, tmp_path:
             "top --cacert auth\t": "top --cacert authority.pem",
             "top --cacert=auth\t": "top --cacert=authority.pem",
         }.items():
-            os.write(terminal.terminal, f"quorate {typed}\n".encode())
+            terminal.type(f"quorate {typed}\n")
             terminal.expect(f"ran: {completed}.", 20)
-    finally:
-        terminal.close()

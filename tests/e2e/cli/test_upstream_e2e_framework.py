@@ -17,14 +17,29 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
-from tests.e2e.cli.terminal import TerminalProcess
 from tests.support.oracle import ROOT
 from tests.support.ports import free_port
+from tests.support.terminal import Terminal
 
 # These tests always run the source. Without `long`, `make check` would repeat exactly what `make test` has run.
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
 READY = "ready to serve client requests"
+
+
+class TerminalMember(Terminal):
+    """A member on a terminal, with the framework's minimal environment."""
+
+    endpoint = metrics = ""
+
+    def __init__(self, command: list[str], folder: Path, env: dict[str, str] | None = None) -> None:
+        super().__init__(command, {"PATH": "/usr/bin:/bin", **(env or {})}, cwd=folder, term="")
+        self.bin = Path(command[0]).parent
+
+    def stop(self, sig: signal.Signals) -> int:
+        """Send a signal and return the exit status."""
+        self.process.send_signal(sig)
+        return self.end()
 
 
 def make_bin_dir(folder: Path) -> Path:
@@ -40,10 +55,10 @@ def make_bin_dir(folder: Path) -> Path:
 
 
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[TerminalProcess]:
+def etcd(tmp_path: Path) -> Iterator[TerminalMember]:
     """A member with the flags and environment variables that etcd's e2e framework uses."""
     client, peer, metrics = free_port(), free_port(), free_port()
-    etcd = TerminalProcess(
+    etcd = TerminalMember(
         [
             str(make_bin_dir(tmp_path) / "etcd"),
             "--name=test-TestX-0",
@@ -64,11 +79,11 @@ def etcd(tmp_path: Path) -> Iterator[TerminalProcess]:
     )
     etcd.endpoint = f"localhost:{client}"
     etcd.metrics = f"http://localhost:{metrics}"
-    yield etcd
-    etcd.close()
+    with etcd:
+        yield etcd
 
 
-def ctl(etcd: TerminalProcess, *words: str) -> str:
+def ctl(etcd: TerminalMember, *words: str) -> str:
     done = subprocess.run(
         [str(etcd.bin / "etcdctl"), f"--endpoints={etcd.endpoint}", *words],
         capture_output=True,
@@ -80,7 +95,7 @@ def ctl(etcd: TerminalProcess, *words: str) -> str:
     return done.stdout
 
 
-def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalProcess) -> None:
+def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalMember) -> None:
     etcd.expect(READY)
     assert ctl(etcd, "put", "key0", "value") == "OK\n"
     with BlockingClient(etcd.endpoint, timeout_s=30) as client:
@@ -103,7 +118,7 @@ def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd:
     with urllib.request.urlopen(f"http://{etcd.endpoint}/version", timeout=10) as response:
         assert {"etcdserver", "etcdcluster"} <= set(json.load(response))
     assert etcd.stop(signal.SIGTERM) in (0, -signal.SIGTERM)
-    for line in etcd.text.splitlines():
+    for line in etcd.output.splitlines():
         fields = json.loads(line)
         assert list(fields)[:2] == ["level", "ts"], line
         assert {"caller", "msg"} <= set(fields), line
@@ -112,19 +127,16 @@ def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd:
         assert len(fields["ts"].partition(".")[2]) == 7, line
 
 
-def test_member_on_terminal_keeps_data_after_sigkill_and_restart(etcd: TerminalProcess, tmp_path: Path) -> None:
+def test_member_on_terminal_keeps_data_after_sigkill_and_restart(etcd: TerminalMember, tmp_path: Path) -> None:
     etcd.expect(READY)
     ctl(etcd, "put", "kept", "value")
     command = etcd.process.args
     assert etcd.stop(signal.SIGKILL) == -signal.SIGKILL
     assert isinstance(command, list)
-    restarted = TerminalProcess(command, tmp_path)
-    try:
+    with TerminalMember(command, tmp_path) as restarted:
         restarted.expect(READY)
         assert ctl(etcd, "get", "kept") == "kept\nvalue\n"
         assert restarted.stop(signal.SIGTERM) in (0, -signal.SIGTERM)
-    finally:
-        restarted.close()
 
 
 @pytest.mark.parametrize("name", ["etcd", "etcdctl", "etcdutl"])

@@ -13,10 +13,10 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.ops.terminal import Terminal
 from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import QUORATE, Member, environment, run, running, upstream_release
 from tests.support.rpc import unary
+from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 FAST = ["--heartbeat-interval=50", "--election-timeout=300"]

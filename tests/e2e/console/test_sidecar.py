@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.console.serving import address_of
-from tests.e2e.ops.terminal import Terminal
 from tests.support.oracle import Member, environment, quorate_command, quorate_path, run
 from tests.support.ports import free_port
+from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

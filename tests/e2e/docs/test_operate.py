@@ -8,7 +8,7 @@ from quorate.testing import EmbeddedMember
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, Lab, start
 from tests.e2e.docs.samples import assert_sample, unprinted
-from tests.e2e.ops.terminal import Terminal
+from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

@@ -27,9 +27,9 @@ from quorate.ops.probe.access import Access
 from quorate.ops.probe.recorder import Moment
 from quorate.ops.probe.sampler import Calls, Reading
 from quorate.proto.kv_pb2 import Event, KeyValue
-from tests.e2e.ops.terminal import Terminal
 from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, environment
+from tests.support.terminal import Terminal
 from tests.support.tiers import slow
 
 TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]

@@ -12,7 +12,7 @@ import subprocess
 import termios
 import time
 from collections.abc import Callable, Sequence
-from types import TracebackType
+from pathlib import Path
 
 import pyte
 
@@ -20,9 +20,20 @@ from tests.support.internal_errors import check_output
 
 
 class Terminal:
-    """Runs a command in a pseudo-terminal during a `with` block. `raw` holds the command's unprocessed output."""
+    """Runs a command in a pseudo-terminal during a `with` block.
 
-    def __init__(self, command: Sequence[str], env: dict[str, str], columns: int = 80, rows: int = 24) -> None:
+    `text` and `lines` show the screen. `output` is everything that the command has printed, and `raw` is its bytes.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        env: dict[str, str],
+        columns: int = 80,
+        rows: int = 24,
+        cwd: str | Path | None = None,
+        term: str = "xterm-256color",
+    ) -> None:
         self.raw = b""
         self.screen = pyte.Screen(columns, rows)
         self._stream = pyte.ByteStream(self.screen)
@@ -34,7 +45,8 @@ class Terminal:
             stdin=self.device,
             stdout=self.device,
             stderr=self.device,
-            env={**env, "TERM": "xterm-256color"},
+            env={**env, "TERM": term} if term else env,
+            cwd=cwd,
             preexec_fn=self._acquire_terminal,  # noqa: PLW1509 - nothing else runs in this process
         )
 
@@ -47,10 +59,10 @@ class Terminal:
     def __enter__(self) -> Terminal:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        if self.process.poll() is None:
-            self.process.kill()
-        check_output("the command", self.raw.decode(errors="replace"), self.process.wait())
+    def __exit__(self, *_: object) -> None:
+        self.process.kill()
+        status = self.end()
+        check_output("the command", self.output, status)
         os.close(self._controller)
         os.close(self.device)
 
@@ -69,6 +81,10 @@ class Terminal:
     def text(self) -> str:
         return "\n".join(self.lines)
 
+    @property
+    def output(self) -> str:
+        return self.raw.decode(errors="replace").replace("\r\n", "\n")
+
     def type(self, keys: str) -> None:
         os.write(self._controller, keys.encode())
 
@@ -85,6 +101,13 @@ class Terminal:
         while not condition():
             assert time.monotonic() < deadline, self.text
             self.read()
+
+    def expect(self, text: str, limit_s: float = 60) -> None:
+        """Read output until it contains the text. Fails at once if the command exits without printing the text."""
+        self.until(lambda: text in self.output or self.process.poll() is not None, limit_s)
+        if text not in self.output:
+            self.end()
+        assert text in self.output, self.output[-3000:]
 
     def end(self, limit_s: float = 30) -> int:
         """Wait for the command to exit, read its remaining output, and return its exit status."""
