@@ -1,4 +1,4 @@
-"""With a million keys, the console reads only what it shows. `python -m bench.console` measures the times."""
+"""With a million keys, the console reads only what it shows."""
 
 from __future__ import annotations
 
