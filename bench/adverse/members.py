@@ -19,10 +19,10 @@ from bench.adverse.conditions import PAUSE_MS, Condition, UnavailableError
 from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, pid_of
 from bench.settings import tuned
 from quorate.proto.rpc_pb2 import StatusRequest, StatusResponse
-from tests.e2e.tls.members import TlsCluster, TlsMember
 from tests.support.oracle import Member, upstream_binary
 from tests.support.ports import free_port
 from tests.support.rpc import unary
+from tests.support.tls_members import TlsCluster, TlsMember
 
 FLAGS = ("--auto-compaction-retention=1h", "--initial-cluster-state=existing")
 SNAPSHOT_BYTES_PER_SECOND = 50_000_000  # stands for a larger database on a faster network

@@ -11,10 +11,10 @@ from bench.kubernetes.processes import BenchmarkError, Generator
 from bench.settings import tuned
 from quorate.proto.rpc_pb2 import MemberAddRequest, MoveLeaderRequest, RangeRequest
 from tests.e2e.cluster.partition import Network
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsCluster
+from tests.support.certificates import Authority
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member
+from tests.support.tls_members import TlsCluster
 
 FLAGS = ("--auto-compaction-retention=1h",)
 DISTANT_FLAGS = ("--heartbeat-interval=300", "--election-timeout=3000")

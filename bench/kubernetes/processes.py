@@ -21,10 +21,10 @@ import psutil
 from bench.kubernetes import backups
 from bench.kubernetes.results import Sample
 from bench.settings import tuned
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsCluster
+from tests.support.certificates import Authority
 from tests.support.oracle import Member
 from tests.support.ports import free_port
+from tests.support.tls_members import TlsCluster
 from tests.support.waiting import until
 
 SOURCE = Path(__file__).with_name("generator")

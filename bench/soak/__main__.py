@@ -32,9 +32,9 @@ import psutil
 from bench.kubernetes.processes import BenchmarkError, Generator, build_load, pid_of, workspace
 from bench.soak.growth import Sample, growths, table
 from quorate.runtime.backup import MODULE as AGENT_MODULE
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsCluster
+from tests.support.certificates import Authority
 from tests.support.oracle import Member
+from tests.support.tls_members import TlsCluster
 from tests.support.waiting import until
 
 PROGRESS_INTERVAL_S = 30

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.comparison import ClientComparison, Job
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsMember
+from tests.support.certificates import Authority
 from tests.support.fakes.dns_server import DnsServer
+from tests.support.tls_members import TlsMember
 from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

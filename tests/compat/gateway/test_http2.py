@@ -15,8 +15,8 @@ import pytest
 
 from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import client_context, tls_member
+from tests.support.certificates import Authority
+from tests.support.tls_members import client_context, tls_member
 
 pytestmark = pytest.mark.process
 

@@ -23,10 +23,10 @@ from quorate.ops.keys.rendering import document
 from quorate.ops.probe.metrics import Metrics
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.compat.kubernetes.record import OBJECTS
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsCluster, client_context, https_get, tls_cluster
+from tests.support.certificates import Authority
 from tests.support.cluster import metric_sum
 from tests.support.oracle import Member, environment, upstream_release
+from tests.support.tls_members import TlsCluster, client_context, https_get, tls_cluster
 from tests.support.waiting import until as until_soon
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]

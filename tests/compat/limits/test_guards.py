@@ -25,10 +25,10 @@ from quorate.wire import frames
 from tests.compat.limits.cases import LIMIT_S, acts, case, count
 from tests.compat.limits.clients import H2, OK, call, post, read_to_end, store
 from tests.e2e.attacks.floods import FLOODS
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import client_context, embedded, https_get, tls_member
+from tests.support.certificates import Authority
 from tests.support.oracle import Member, running
 from tests.support.rpc import Client
+from tests.support.tls_members import client_context, embedded, https_get, tls_member
 from tests.support.waiting import until
 from tests.support.wire import HELLO, goaway_of, grpc_message
 

@@ -25,7 +25,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.shared.config import ServerConfig
 from tests.e2e.proxy.commands import Proxy
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
-from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.members import TlsMember, tls_member
+from tests.support.certificates import Authority, Pair
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, run, running, upstream_binary
+from tests.support.tls_members import TlsMember, tls_member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 FAST_FLAGS = ["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]

@@ -12,7 +12,7 @@ from cryptography import x509
 
 from quorate.console.serve import Site, _Server, listen, serve
 from quorate.ops.probe.access import Access
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 
 
 def test_renewed_certificate_is_served_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,7 +23,7 @@ from quorate.errors import PERMISSION_DENIED
 from quorate.ops.probe.access import Access
 from quorate.proto.auth_pb2 import Permission
 from quorate.testing import EmbeddedMember
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 
 FORBIDDEN_KEYS = [b"/app/m", b"/cfg/1", b"/team/red/app"]  # keys that the user ada may not read
 

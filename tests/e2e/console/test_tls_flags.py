@@ -21,7 +21,7 @@ from quorate.runtime.tls.ciphers import policy_of
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls.policy import TlsPolicy
 from tests.e2e.console.serving import address_of
-from tests.e2e.tls.certs import Authority, Pair
+from tests.support.certificates import Authority, Pair
 from tests.support.oracle import running
 
 TLS13, AES128, AES256 = "TLS1.3", "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384"

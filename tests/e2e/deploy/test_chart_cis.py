@@ -13,7 +13,7 @@ import pytest
 
 from tests.e2e.crash.chart.pod import Certificates, Pod
 from tests.e2e.deploy.helm import CHART, pod, render
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 
 CIS = (CHART / "values-cis.yaml").read_text()
 

@@ -30,11 +30,11 @@ from quorate.testing import EmbeddedMember
 from quorate.tls.validity import Validity
 from tests.e2e.ops.recording import settled
 from tests.e2e.proxy.commands import Proxy
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import tls_cluster, tls_member
+from tests.support.certificates import Authority
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
+from tests.support.tls_members import tls_cluster, tls_member
 
 PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 

@@ -57,13 +57,13 @@ from tests.e2e.ops.faults import (
     with_metrics,
     with_status,
 )
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsMember, tls_cluster
 from tests.support import tiers
+from tests.support.certificates import Authority
 from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, run
 from tests.support.ports import free_port
+from tests.support.tls_members import TlsMember, tls_cluster
 from tests.support.waiting import pause, until
 
 BASELINE_FINDINGS = {"3.5": ["old-version"]}  # the tests use etcd 3.5.1, which doctor reports as outdated

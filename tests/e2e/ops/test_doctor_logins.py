@@ -13,9 +13,9 @@ from quorate.client import BlockingClient, TlsOptions
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import tls_cluster
+from tests.support.certificates import Authority
 from tests.support.cluster import Cluster, cluster
+from tests.support.tls_members import tls_cluster
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

@@ -26,7 +26,7 @@ from quorate.ops.probe.sampler import Reading, Sampler
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.ops.recording import settled
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 from tests.support.cluster import cluster
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer

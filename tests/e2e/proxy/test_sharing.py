@@ -21,10 +21,10 @@ from quorate.proxy.broadcast import WATCH
 from quorate.proxy.lease import KEEP_ALIVE
 from tests.e2e.proxy.commands import Proxy, etcdctl
 from tests.e2e.proxy.readers import metric, values
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import tls_member
+from tests.support.certificates import Authority
 from tests.support.oracle import Member, running
 from tests.support.ports import free_port
+from tests.support.tls_members import tls_member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

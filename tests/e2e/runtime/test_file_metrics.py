@@ -14,7 +14,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.shared.config import ServerConfig
 from quorate.tls.validity import Validity
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 from tests.support.fakes.loop import FakeLoop
 
 

@@ -30,8 +30,8 @@ from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.pipe import ClientPipe
 from quorate.server.boot.join import join
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import embedded
+from tests.support.certificates import Authority
+from tests.support.tls_members import embedded
 from tests.unit.storage.log_lines import Lines
 
 SECOND = 10**9

@@ -18,8 +18,7 @@ import pytest
 
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.process import raise_descriptor_limit
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsMember
+from tests.support.certificates import Authority
 from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
@@ -31,6 +30,7 @@ from tests.support.oracle import (
     quorate_path,
 )
 from tests.support.ports import free_port
+from tests.support.tls_members import TlsMember
 from tests.support.waiting import until
 
 

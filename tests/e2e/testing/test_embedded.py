@@ -14,7 +14,7 @@ from quorate.base.start_error import StartError
 from quorate.client import BlockingClient, EtcdError
 from quorate.runtime.bind import ListenError
 from quorate.testing import EmbeddedCluster, EmbeddedMember
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 from tests.support.oracle import ROOT, upstream_binary
 from tests.support.ports import free_port
 

@@ -7,8 +7,8 @@ from typing import Any
 
 from quorate.client.target import TlsOptions
 from quorate.runtime.tls.info import TlsInfo
-from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.members import raw
+from tests.support.certificates import Authority, Pair
+from tests.support.tls_members import raw
 
 
 def info(pair: Pair, authority: Authority | None = None, **more: Any) -> TlsInfo:

@@ -16,10 +16,10 @@ import time
 
 import pytest
 
-from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.members import TlsMember, client_context, tls_cluster, tls_member
+from tests.support.certificates import Authority, Pair
 from tests.support.cluster import Cluster
 from tests.support.oracle import upstream_binary
+from tests.support.tls_members import TlsMember, client_context, tls_cluster, tls_member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

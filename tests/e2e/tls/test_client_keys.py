@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import serialization
 from quorate.client.target import TlsOptions
 from quorate.tls import _serialization
 from quorate.tls.pem import KeyPair
-from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.clients import info
-from tests.e2e.tls.members import embedded, served
+from tests.support.certificates import Authority
 from tests.support.oracle import environment, quorate_path
+from tests.support.tls_members import embedded, served
 
 pytestmark = pytest.mark.process
 

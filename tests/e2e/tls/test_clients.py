@@ -19,12 +19,12 @@ from quorate.client import BlockingClient, EtcdError, TlsOptions
 from quorate.proto.rpc_pb2 import RangeRequest
 from tests.e2e.deploy.files import certs
 from tests.e2e.deploy.page import commands
-from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.members import TlsMember, client_context, https_get, served, tls_member
+from tests.support.certificates import Authority, Pair
 from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path, run, upstream_binary
 from tests.support.ports import free_port
 from tests.support.rpc import unary
+from tests.support.tls_members import TlsMember, client_context, https_get, served, tls_member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.clients import ADDRESSES
-from tests.e2e.tls.members import TlsMember, client_context, served, tls_cluster
+from tests.support.certificates import Authority, Pair
+from tests.support.tls_members import TlsMember, client_context, served, tls_cluster
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

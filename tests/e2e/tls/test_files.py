@@ -24,11 +24,11 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.selfcert import self_signed
 from quorate.tls import TlsError
 from quorate.tls.pem import revoked_serials
-from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.clients import ResumingClient, http, info
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Pki, san
-from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served, tls_member
+from tests.support.certificates import Authority
+from tests.support.tls_members import client_context, embedded, https_get, lines_of, raw, served, tls_member
 
 FORMS = {
     "CRLF": lambda text: text.replace(b"\n", b"\r\n"),

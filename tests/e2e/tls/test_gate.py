@@ -25,9 +25,9 @@ from quorate.base.dns import Names
 from quorate.runtime.tls import contexts, records, serve
 from quorate.runtime.tls.info import TlsInfo
 from quorate.sched import limits
-from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.clients import ADDRESSES, ResumingClient, info
-from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
+from tests.support.certificates import Authority, Pair
+from tests.support.tls_members import client_context, embedded, https_get, lines_of, raw, served
 from tests.support.waiting import until
 
 CLIENTS = "rejected connection on client endpoint"

@@ -19,11 +19,11 @@ from quorate.interfaces import NullLog
 from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError
-from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Case, cases
-from tests.e2e.tls.members import client_context, raw, tls_member
+from tests.support.certificates import Authority
 from tests.support.oracle import upstream_release
+from tests.support.tls_members import client_context, raw, tls_member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

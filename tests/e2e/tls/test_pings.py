@@ -6,9 +6,9 @@ import h2.connection
 import h2.events
 import pytest
 
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsMember, client_context, raw, served
+from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.tls_members import TlsMember, client_context, raw, served
 from tests.support.waiting import until
 
 PINGS = 10

@@ -15,7 +15,7 @@ from quorate.interfaces import NullLog
 from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.pipe import ClientPipe
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 
 
 class Socket:

@@ -19,8 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.members import TlsMember, client_context, https_get, served
+from tests.support.certificates import Authority
 from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
@@ -31,6 +30,7 @@ from tests.support.oracle import (
     upstream_binary,
 )
 from tests.support.ports import free_port
+from tests.support.tls_members import TlsMember, client_context, https_get, served
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

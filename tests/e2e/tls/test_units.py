@@ -26,7 +26,7 @@ from quorate.tls import TlsError
 from quorate.tls.certificate import Certificate
 from quorate.tls.identity import Identity
 from quorate.tls.pem import KeyPair, certificates_in, pem_blocks, revoked_serials
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,10 @@ from quorate.runtime.tls import contexts, engine, pipe
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import VerificationError, verify
-from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import TRUE, Template, extension, name, pem, seq
 from tests.e2e.tls.matrix import constraints, san
-from tests.e2e.tls.members import client_context, embedded, peer_tls_cluster, served
+from tests.support.certificates import Authority
+from tests.support.tls_members import client_context, embedded, peer_tls_cluster, served
 
 
 def write_chain(path, length, **extensions):

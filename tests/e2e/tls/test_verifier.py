@@ -25,11 +25,11 @@ from quorate.tls.certificate import RSA, Certificate
 from quorate.tls.der import Reader
 from quorate.tls.pem import KeyPair
 from quorate.tls.verify import CertPool, parse_peer, verify_client
-from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.clients import ResumingClient, http, info
 from tests.e2e.tls.forge import NULL, integer, oid, seq, tlv
 from tests.e2e.tls.matrix import Pki, cases, constraints, san
-from tests.e2e.tls.members import client_context, embedded, raw, served
+from tests.support.certificates import Authority
+from tests.support.tls_members import client_context, embedded, raw, served
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ import psutil
 from pyrage.x25519 import Identity
 
 from tests.e2e.deploy.helm import variables
-from tests.e2e.tls.certs import Authority
+from tests.support.certificates import Authority
 from tests.support.oracle import Member, quorate_command, upstream_binary
 from tests.support.ports import free_port
 

@@ -21,7 +21,7 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.shared.config import ServerConfig
-from tests.e2e.tls.certs import Authority, Pair
+from tests.support.certificates import Authority, Pair
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member, complete_lines
 from tests.support.waiting import until
