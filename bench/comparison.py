@@ -6,15 +6,24 @@ import sys
 from collections import defaultdict
 from statistics import median
 
-from bench.verdict import CONFIDENCE, Verdict, decide
+from bench.verdict import CONFIDENCE, Verdict, decide, median_interval
 
-COLUMNS = "{:21}{:>13}{:>13}{:>8}{:>16}{:>8}  {}"
-HEADER = COLUMNS.format("", "old", "new", "ratio", f"{CONFIDENCE:.0%} interval", "rounds", "verdict")
+COLUMNS = "{:21}{:>13}{:>13}{:>8}{:>16}{:>8}"
+FIGURES_HEADER = COLUMNS.format("", "old", "new", "ratio", f"{CONFIDENCE:.0%} interval", "rounds")
+HEADER = f"{FIGURES_HEADER}  verdict"
 
 
 def order(round_number: int) -> tuple[str, str]:
     """Return the builds in the order of a round. The build that goes first alternates."""
     return ("new", "old") if round_number % 2 else ("old", "new")
+
+
+def figures(name: str, rounds: list[tuple[float, float]]) -> str:
+    """Format a row, given the old and the new figure of each round."""
+    ratios = [new / old for old, new in rounds]
+    medians = (f"{median(column):,.0f}" for column in zip(*rounds, strict=True))
+    low, high = median_interval(ratios)
+    return COLUMNS.format(name, *medians, f"{median(ratios):.3f}", f"{low:.3f}-{high:.3f}" if low else "-", len(rounds))
 
 
 class Comparison:
@@ -36,10 +45,8 @@ class Comparison:
         rounds.append((old, new))
         if verdict := decide([after / before for before, after in rounds], self._limit, self._rounds_max):
             self._verdicts[name] = verdict
-            medians = (f"{median(figures):,.0f}" for figures in zip(*rounds, strict=True))
-            interval = f"{verdict.low:.3f}-{verdict.high:.3f}" if verdict.low else "-"
             text = ("passed" if verdict.passed else "FAILED") + (" (doubtful)" if verdict.doubtful else "")
-            print(COLUMNS.format(name, *medians, f"{verdict.ratio:.3f}", interval, len(rounds), text), flush=True)
+            print(f"{figures(name, rounds)}  {text}", flush=True)
 
     def conclude(self, failure: str) -> bool:
         """Name the doubtful rows and the failed ones, and return whether all have passed."""

@@ -13,11 +13,8 @@ ROUNDS_MAX = 30
 
 
 class Verdict(NamedTuple):
-    """The median of a row's ratios, and its confidence interval. A doubtful row's interval contains the limit."""
+    """Whether a row is within the limit. The confidence interval of a doubtful row contains the limit."""
 
-    ratio: float
-    low: float
-    high: float
     passed: bool
     doubtful: bool
 
@@ -43,11 +40,10 @@ def median_interval(ratios: Sequence[float]) -> tuple[float, float]:
 def decide(ratios: Sequence[float], limit: float, rounds_max: int = ROUNDS_MAX) -> Verdict | None:
     """Return the verdict, or None if the row needs another round. After the last round, the median decides.
 
-    A ratio is one round's new figure divided by its old one. A limit above 1 is a maximum, and one below 1 a minimum.
+    A ratio is one round's new figure divided by its old one. The limit is the largest ratio that passes.
     """
     low, high = median_interval(ratios)
     doubtful = low <= limit <= high
     if doubtful and len(ratios) < rounds_max:
         return None
-    ratio = median(ratios)
-    return Verdict(ratio, low, high, ratio <= limit if limit > 1 else ratio >= limit, doubtful)
+    return Verdict(median(ratios) <= limit, doubtful)

@@ -1,4 +1,4 @@
-"""The rule by which the speed stage decides, and its error rates in a seeded model of the noise."""
+"""The rule by which `bench.instructions` decides, and its error rates in a seeded model of the noise."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from statistics import mean, median
 
 import pytest
 
-from bench import instructions, rates
+from bench import instructions
 from bench.comparison import Comparison, order
 from bench.verdict import ROUNDS_MAX, Verdict, decide, median_interval
 
@@ -39,24 +39,23 @@ def test_interval_has_the_ranks_of_the_sign_test(count: int, ends: tuple[float, 
     assert median_interval(range(count, 0, -1)) == ends
 
 
-@pytest.mark.parametrize(("limit", "noise", "loss"), [(rates.LIMIT, 0.2, 0.67), (instructions.LIMIT, 0.05, 1.1)])
-def test_unchanged_row_rarely_fails_and_a_loss_rarely_passes(limit: float, noise: float, loss: float) -> None:
-    assert mean(not verdict.passed for verdict in simulate(limit, 1, noise)) <= 0.002
-    assert mean(verdict.passed for verdict in simulate(limit, loss, noise)) <= 0.005
+def test_unchanged_row_rarely_fails_and_a_loss_rarely_passes() -> None:
+    assert mean(not verdict.passed for verdict in simulate(instructions.LIMIT, 1, 0.05)) <= 0.002
+    assert mean(verdict.passed for verdict in simulate(instructions.LIMIT, 1.1, 0.05)) <= 0.005
 
 
 def test_the_same_noise_misleads_a_median_of_five_rounds() -> None:
     rng = random.Random(1)
-    assert mean(median(noisy_ratio(rng, 1, 0.2) for _ in range(5)) < rates.LIMIT for _ in range(TRIALS)) > 0.02
+    assert mean(median(noisy_ratio(rng, 1, 0.05) for _ in range(5)) > instructions.LIMIT for _ in range(TRIALS)) > 0.02
 
 
 def test_row_at_the_limit_usually_stays_doubtful_despite_repeated_looks() -> None:
-    assert mean(verdict.doubtful for verdict in simulate(rates.LIMIT, rates.LIMIT, 0.2)) > 0.8
+    assert mean(verdict.doubtful for verdict in simulate(instructions.LIMIT, instructions.LIMIT, 0.05)) > 0.8
 
 
 def test_outlier_adds_three_rounds() -> None:
-    assert decide([0.01] + [1] * 7, 0.8) is None
-    assert decide([0.01] + [1] * 8, 0.8) == Verdict(1, 1, 1, passed=True, doubtful=False)
+    assert decide([100] + [1] * 7, 1.05) is None
+    assert decide([100] + [1] * 8, 1.05) == Verdict(passed=True, doubtful=False)
 
 
 @pytest.mark.parametrize(
