@@ -9,7 +9,9 @@ import re
 
 import pytest
 
-from tests.compat.etcdctl.comparison import ClientComparison
+from tests.compat.etcdctl.comparison import ClientComparison, Command
+from tests.compat.etcdctl.perf_verdict import check_verdict
+from tests.support.oracle import LONG_TIMEOUT_FLAGS
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -24,13 +26,15 @@ def test_check_refuses_prefix_that_already_has_keys(clients: ClientComparison, n
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [pytest.param("perf", marks=pytest.mark.alone), "datascale"])
+@pytest.mark.parametrize("name", ["perf", "datascale"])
 def test_check_output_matches_upstream(clients: ClientComparison, name: str) -> None:
+    words = [*LONG_TIMEOUT_FLAGS, "check", name, "--auto-compact", "--auto-defrag", "--prefix=c/"]
+    commands = [Command(setup, setup.words(words), None, None) for setup in clients.setups]
     shown = []
-    for setup in clients.setups:  # Run sequentially, because the commands measure performance.
-        done = setup.run(["check", name, "--auto-compact", "--auto-defrag", "--prefix=c/"], limit_s=300)
-        assert done.code == 0, done
-        shown.append(re.sub(r"\d+(\.\d+)?", "#", setup.normalize(done.stdout)))
+    for setup, done in zip(clients.setups, [command.wait(300) for command in commands], strict=True):
+        assert name == "perf" or done.code == 0, done
+        text = check_verdict(done.stdout, done.code) if name == "perf" else done.stdout
+        shown.append(re.sub(r"\d+(\.\d+)?", "#", setup.normalize(text)))
     assert shown[1] == shown[0]
     assert shown[2] == shown[0]
     for setup in clients.setups:  # The number of written keys depends on speed, so check only that all were deleted.

@@ -1,35 +1,41 @@
-"""`etcdctl check` passes on Quorate and on upstream etcd, with the same output."""
+"""`etcdctl check` has the same output on Quorate and on upstream etcd, apart from what depends on speed."""
 
 from __future__ import annotations
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.oracle import running
+from tests.compat.etcdctl.perf_verdict import check_verdict
+from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process, pytest.mark.slow]
 
-CHECKS = {
-    "perf": ["check", "perf"],
-    "datascale": ["check", "datascale", "--auto-compact", "--auto-defrag"],
-}
+
+def check(member: Member, *words: str) -> tuple[str, int]:
+    """Run a check, assert that it leaves no key, and return its output and its exit code."""
+    done = member.etcdctl("check", *words, timeout=200)
+    print(f"{member.kind}: {done.stdout}")
+    assert '"Count" : 0' in member.etcdctl("get", "/etcdctl-check-", "--prefix", "--count-only", "-w", "fields").stdout
+    return done.stdout, done.returncode
 
 
-def verdicts(kind: str, words: list[str]) -> tuple[int, list[str]]:
-    """Return the exit code and the result lines, with numbers masked."""
-    with running(kind) as member:
-        done = member.etcdctl(*words, timeout=200)
-        kept = member.etcdctl("get", "/etcdctl-check-", "--prefix", "--count-only", "-w", "fields").stdout
-        assert '"Count" : 0' in kept
-    print(f"{kind}: {done.stdout}")
-    lines = re.findall("(?:PASS|FAIL|Start|Approx).*", done.stdout.replace("\r", "\n"))
-    return done.returncode, [re.sub(r"\d+(\.\d+)?", "#", line) for line in lines]
+def on_both_servers(*words: str) -> list[tuple[str, int]]:
+    with running("upstream") as upstream, running("quorate") as quorate, ThreadPoolExecutor() as pool:
+        return list(pool.map(lambda member: check(member, *words), (upstream, quorate)))
 
 
-@pytest.mark.parametrize("name", [pytest.param("perf", marks=pytest.mark.alone), "datascale"])
-def test_check_passes_on_both_servers(name: str) -> None:
-    upstream, quorate = (verdicts(kind, CHECKS[name]) for kind in ("upstream", "quorate"))
+def test_check_perf_has_no_failed_request_and_a_verdict_that_fits_its_figures() -> None:
+    upstream, quorate = (check_verdict(*outcome) for outcome in on_both_servers("perf"))
+    assert quorate == upstream
+
+
+def test_check_datascale_passes_on_both_servers() -> None:
+    upstream, quorate = (
+        (code, re.findall("(?:PASS|FAIL|Start|Approx).*", re.sub(r"\d+(\.\d+)?", "#", stdout)))
+        for stdout, code in on_both_servers("datascale", "--auto-compact", "--auto-defrag")
+    )
     assert quorate == upstream
     assert quorate[0] == 0
     assert any(line.startswith("PASS") for line in quorate[1])
