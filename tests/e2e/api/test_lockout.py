@@ -48,6 +48,9 @@ class Scenario:
         for user, role in (("root", "root"), ("alice", "app"), ("bob", "app")):
             self.etcdctl(f"user add {user}:{user}", f"user grant-role {user} {role}")
         self.etcdctl(f"put {KEY} first", "put unwatched x", "auth enable")
+        self.root = stack.enter_context(
+            BlockingClient(self.member.endpoint, user="root", password="root", timeout_s=25)
+        )
         self.proxy = stack.enter_context(Proxy("quorate", "grpc-proxy", f"--endpoints={self.member.endpoint}"))
 
     def etcdctl(self, *commands: str) -> None:
@@ -56,7 +59,7 @@ class Scenario:
 
     def write(self) -> None:
         self.written.append(f"v{len(self.written)}")
-        self.etcdctl(f"put {KEY} {self.written[-1]}")
+        self.root.put(KEY, self.written[-1])
 
     def go(self, **endpoints: str) -> GoClients:
         return self.stack.enter_context(closing(GoClients(self.program, endpoints)))
@@ -87,7 +90,6 @@ def scenario(request: pytest.FixtureRequest, program: Path, tmp_path: Path) -> I
         yield Scenario(stack, members, program)
 
 
-@pytest.mark.alone  # each permission must be granted again within the grace period of 8 s
 def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) -> None:
     endpoints = {"direct": scenario.member.endpoint, "proxy": scenario.proxy.endpoint}
     proxied_bob = scenario.watch("bob", endpoints["proxy"])  # first, so the shared watch has his credentials
@@ -100,17 +102,17 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
     events = []
     scenario.stack.callback(Watcher(scenario.gateway("alice"), KEY, events.append).stop)
     until(lambda: metric(scenario.proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 3)
-    for change in (
-        "user add carol:carol",
-        "user grant-role carol app",
-        "user delete carol",
-        "role delete other",
-        "user revoke-role alice app",
-        "user grant-role alice app",
-        "role revoke-permission app app/ --prefix",
-        "role grant-permission app read app/ --prefix",
-    ):
+    for change in ("user add carol:carol", "user grant-role carol app", "user delete carol", "role delete other"):
         scenario.etcdctl(change)
+        scenario.write()
+    # Each permission must be granted again within the grace period of 8 s, so no process is started in between.
+    for request in (
+        lambda: scenario.root.user_revoke_role("alice", "app"),
+        lambda: scenario.root.user_grant_role("alice", "app"),
+        lambda: scenario.root.role_revoke("app", "app/", prefix=True),
+        lambda: scenario.root.role_grant("app", "read", "app/", prefix=True),
+    ):
+        request()
         scenario.write()
     # From now on, alice's clients could not resume a watch.
     root = scenario.gateway("root")
