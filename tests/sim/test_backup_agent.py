@@ -5,9 +5,11 @@ from __future__ import annotations
 import math
 import threading
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 
+from quorate.ops.backup.agent import sidecar
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
@@ -170,6 +172,31 @@ def test_stop_does_not_wait_for_a_store_that_hangs(world):
     world.stop(process)
     assert world.now_us - begun_us < 6 * SECOND
     assert "failed to upload the last changes" in process.log
+
+
+def test_write_at_any_moment_is_restorable_within_two_seconds(world):
+    world.start()
+    world.archive_write()
+    for tenths in range(12):
+        world.wait(tenths * SECOND // 10)
+        world.archive_write(2 * SECOND)
+
+
+@pytest.mark.parametrize("tenths", [0, 3, 6, 9])
+def test_member_that_stops_right_after_auth_enable_waits_for_the_snapshot(world, monkeypatch, tenths):
+    process = world.start()
+    world.archive_write()
+    world.cluster.change_users(False)  # the next change of users would wait five minutes for its snapshot
+    world.wait(5 * SECOND + tenths * SECOND // 10)
+    assert process.log.count("uploaded a full snapshot") == 2
+    world.cluster.change_users(True)
+    monkeypatch.setattr(sidecar, "time", SimpleNamespace(time=lambda: world.now_us / SECOND))
+    flush = process.machine.loop.create_task(sidecar._flush(process.agent))
+    logs = []
+    flush.add_done_callback(lambda _: logs.append(process.log))
+    world.until(lambda: logs)
+    flush.result()
+    assert logs[0].count("uploaded a full snapshot") == 3
 
 
 def test_agent_refills_an_emptied_archive_after_30_seconds(world):

@@ -17,6 +17,8 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
+SNAPSHOT = "uploaded a full snapshot"
+
 
 @pytest.fixture
 def mount(tmp_path):
@@ -44,18 +46,20 @@ def test_remount_leaves_no_gap_although_the_cluster_compacts(mount, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.alone
-def test_member_that_stops_right_after_auth_enable_restores_itself_with_authentication(tmp_path):
+def test_member_restores_itself_with_authentication_after_auth_enable(tmp_path):
+    """`tests.sim.test_backup_agent` checks that a member that stops at once waits for the snapshot."""
     flags = [f"--backup-url={tmp_path}", RESTORE, "--bcrypt-cost=4"]
     with running("quorate", flags=flags) as member:
         wait_archived(member, put(member, "secret"))
-        with BlockingClient(member.endpoint) as client:
+        with BlockingClient(member.endpoint, timeout_s=25) as client:
             client.user_add("root", "x")
             client.user_grant_role("root", "root")
-            until(lambda: member.log().count("uploaded a full snapshot") > 1, why=member.log_tail)
+            until(lambda: member.log().count(SNAPSHOT) > 1, why=member.log_tail)
             client.auth_enable()
+        # Any other change of users would now wait five minutes for its snapshot.
+        until(lambda: member.log().count(SNAPSHOT) > 2, why=member.log_tail)
         member.stop()
         shutil.rmtree(member.data_dir)
         member.start()
-        with BlockingClient(member.endpoint, user="root", password="x") as client:
+        with BlockingClient(member.endpoint, user="root", password="x", timeout_s=25) as client:
             assert client.auth_status().enabled
