@@ -24,7 +24,7 @@ from bench.failover.results import summary
 from bench.kubernetes.processes import build_load, workspace
 from quorate.proto.rpc_pb2 import RangeRequest
 from tests.e2e.backup.harness import content_of_file
-from tests.support.oracle import environment, quorate_command
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, environment, quorate_command
 from tests.support.waiting import until
 
 
@@ -40,7 +40,7 @@ def check_members(deployment: Deployment, running: Path, new: Path) -> None:
     """All members run the build `running`, and hold the same data."""
     (version,) = re.findall(r"Quorate Version: (\S+)", output(running, "etcd", "--version"))
     deployment.cluster.agree(TIMEOUT_S)
-    flags = [f"-{flag}" for flag in deployment.load_command[1:]]
+    flags = [*LONG_TIMEOUT_FLAGS, *(f"-{flag}" for flag in deployment.load_command[1:])]
     endpoint = f"--endpoints={deployment.members[0].url}"
     report = json.loads(output(new, "quorate", "doctor", "-w", "json", endpoint, *flags, allowed=(0, 1)))
     assert [each["version"] for each in report["versions"]] == [f"Quorate {version}"] * 3, report

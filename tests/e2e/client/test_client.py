@@ -178,10 +178,11 @@ def test_call_times_out_when_member_does_not_respond(member: Member) -> None:
     async def body(client: Client, proxy: Proxy) -> None:
         await client.get("k")
         proxy.hold_responses(True)
-        begun = asyncio.get_running_loop().time()
+        put = asyncio.create_task(client.put("k", "v", timeout_s=0.3))
+        for _ in range(20):  # one second in all, but a stall of the host uses up only one of these waits
+            await asyncio.wait([put], timeout=0.05)
         with pytest.raises(EtcdError, match="context deadline exceeded") as caught:
-            await client.put("k", "v", timeout_s=0.3)
-        assert asyncio.get_running_loop().time() - begun < 1
+            put.result()
         assert caught.value.maybe_applied
         proxy.hold_responses(False)
 

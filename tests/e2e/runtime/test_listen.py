@@ -136,8 +136,8 @@ def test_server_enforces_grpc_timeout_header(echo):
         from tests.support.wire import HELLO, data, fields
 
         block = encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"50m")))
-        plain.sendall(HELLO + frames.frame(frames.HEADERS, 4, 1, block) + data(1, b""))
         before = time.monotonic()
+        plain.sendall(HELLO + frames.frame(frames.HEADERS, 4, 1, block) + data(1, b""))
         receive_until(plain, b"context deadline exceeded")
         assert 0.04 < time.monotonic() - before < 1
     echo.until(lambda: len(echo.service.ended) == 1)

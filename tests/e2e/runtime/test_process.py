@@ -87,14 +87,13 @@ def test_startup_and_shutdown_messages_are_logged_in_etcd_order(member: Member, 
 
 @pytest.mark.oracle
 def test_open_watch_does_not_delay_shutdown(member: Member) -> None:
+    member.flags = ["--election-timeout=30000"]  # this raises the drain timeout to over a minute
     member.start()
     command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "watch", "a"]
     watch = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         until(member.watchers)
-        start = time.monotonic()
-        assert member.stop() == -signal.SIGTERM
-        assert time.monotonic() - start < 4.5  # the member must not wait for its 5 s drain timeout
+        assert member.stop(timeout=20) == -signal.SIGTERM
     finally:
         watch.kill()
         watch.wait()
