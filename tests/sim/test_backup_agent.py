@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 from collections import Counter
@@ -9,7 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.ops.backup.agent import sidecar
+from quorate.ops.backup.agent import sidecar, upkeep
+from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
@@ -184,11 +186,16 @@ def test_write_at_any_moment_is_restorable_within_two_seconds(world):
 
 @pytest.mark.parametrize("tenths", [0, 3, 6, 9])
 def test_member_that_stops_right_after_auth_enable_waits_for_the_snapshot(world, monkeypatch, tenths):
+    async def slow_snapshot(*args):
+        await asyncio.sleep(1)
+        return await take_snapshot(*args)
+
     process = world.start()
     world.archive_write()
     world.cluster.change_users(False)  # the next change of users would wait five minutes for its snapshot
     world.wait(5 * SECOND + tenths * SECOND // 10)
     assert process.log.count("uploaded a full snapshot") == 2
+    monkeypatch.setattr(upkeep, "take_snapshot", slow_snapshot)
     world.cluster.change_users(True)
     monkeypatch.setattr(sidecar, "time", SimpleNamespace(time=lambda: world.now_us / SECOND))
     flush = process.machine.loop.create_task(sidecar._flush(process.agent))
