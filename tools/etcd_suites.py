@@ -52,6 +52,7 @@ TIMED = (
     "e2e/TestEtcdHealthyWithTinySnapshotCatchupEntries",  # 1,000 commands in 30 s
     "e2e/TestRestoreCompactionRevBump",  # a put starts 100 ms after the watch that must see it
 )
+TIMED_ENV = {"ETCD_BCRYPT_COST": "4"}  # the first of them also hashes 100 passwords
 
 
 @dataclass(frozen=True)
@@ -78,7 +79,7 @@ class Run:
                 subprocess.run(
                     [*(UNSHARE if self.isolated else []), *command],
                     cwd=folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output, check=False,
-                    env={**os.environ, "TMPDIR": scratch},
+                    env={**os.environ, "TMPDIR": scratch, **(TIMED_ENV if test in TIMED else {})},
                 )  # fmt: skip
             shutil.move(f"{scratch}/output", self.output(test))
 
