@@ -132,6 +132,8 @@ def test_only_the_renamed_keys_change(
     target.write({**expected})
     revision = source.write({"app/x": "new", "app/y": "new"})
     with mirroring(source, target, *flags.split(), *[f"--rev={revision}"] * from_revision):
+        written = until(lambda: {key for key, value in target.contents().items() if value == "new"})
+        assert written <= {f"{renamed}x", f"{renamed}y"}
         expected |= {f"{renamed}x": "new", f"{renamed}y": "new"}
         target.expect(expected)
         source.write({"app/y": None})

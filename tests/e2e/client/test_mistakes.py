@@ -158,6 +158,14 @@ def test_methods_refuse_wrong_arguments_before_any_request(name, client, finish,
             assert_refuses_mistakes(method, finish)
 
 
+@pytest.mark.parametrize("selection", ["prefix", "from_key"])
+def test_none_as_a_prefix_deletes_nothing(selection, client, finish):
+    """The test above trusts the annotations, so it would accept a signature that allows None."""
+    with pytest.raises(TypeError, match="not None"):
+        finish(client.delete(None, **{selection: True}))
+    assert finish(client.get("key")).value == b"stored"
+
+
 @pytest.mark.parametrize("kind", [Client, BlockingClient, TlsOptions, *(getattr(testing, n) for n in testing.__all__)])
 def test_constructors_refuse_wrong_arguments(kind):
     assert list(mistakes(kind))

@@ -98,9 +98,9 @@ loop.run_until_complete(enter())
 threading.Thread(target=loop.run_forever, daemon=True).start()
 asyncio.run_coroutine_threadsafe(shared.get("k"), loop).result()
 in_children(
+    "not lock.held",
     "asyncio.run(shared.get('k'))",
     "not asyncio.run(shared.lease(60)).lost",
-    "not lock.held",
     "raises(TimeoutError, lambda: asyncio.run(lock.acquire(0.1)))",
     "not asyncio.run(lock.release())",
     "raises(RuntimeError, lambda: asyncio.run(lease.revoke()), 'fork')",
