@@ -11,12 +11,15 @@ from typing import Final
 from tests.mutation.admission import ADMISSION
 from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
+from tests.mutation.client import CLIENT
+from tests.mutation.commands import COMMANDS
 from tests.mutation.comparison import COMPARISON
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
 from tests.mutation.growth import GROWTH
 from tests.mutation.leader_changes import LEADER_CHANGES
+from tests.mutation.tls import TLS
 from tests.mutation.volumes import VOLUMES
 
 CLUSTER: Final = (
@@ -147,6 +150,14 @@ CLUSTER: Final = (
 )
 
 DISK: Final = (
+    Fault(
+        "any-os-error-is-fatal",
+        "An OSError in a job stops the member as a disk failure would, although it is not from storage.",
+        Suite(
+            "tests/unit/server/test_response_errors.py::test_an_os_error_that_is_not_from_storage_ends_only_the_call"
+        ),
+        (Edit("sched/scheduler.py", "if is_fatal(error):", "if is_fatal(error) or isinstance(error, OSError):"),),
+    ),
     Fault(
         "database-without-a-name",
         "A member that waited for the lock runs on a database file that was replaced meanwhile.",
@@ -655,4 +666,7 @@ FAULTS: Final = (
     *GROWTH,
     *UNTRUSTED_INPUT,
     *HISTORY,
+    *COMMANDS,
+    *CLIENT,
+    *TLS,
 )
