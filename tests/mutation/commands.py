@@ -71,7 +71,7 @@ COMMANDS: Final[tuple[Fault, ...]] = (
     one_edit(
         "export-with-trailing-spaces",
         "An export ends lines with the spaces of a value, so the value changes when an editor strips them.",
-        Suite("tests/e2e/ops/test_export_maps.py::test_export_import_and_export_give_the_same_file_for_any_bytes"),
+        Suite("tests/e2e/ops/test_export_maps.py::test_values_survive_an_editor_that_strips_trailing_whitespace"),
         "ops/keys/map_writer.py",
         r"|[ \t]$",
         "",

@@ -153,9 +153,7 @@ DISK: Final = (
     Fault(
         "any-os-error-is-fatal",
         "An OSError in a job stops the member as a disk failure would, although it is not from storage.",
-        Suite(
-            "tests/unit/server/test_response_errors.py::test_an_os_error_that_is_not_from_storage_ends_only_the_call"
-        ),
+        Suite("tests/unit/sched/test_scheduler.py::test_os_error_in_a_job_stops_the_member_only_if_it_is_from_storage"),
         (Edit("sched/scheduler.py", "if is_fatal(error):", "if is_fatal(error) or isinstance(error, OSError):"),),
     ),
     Fault(

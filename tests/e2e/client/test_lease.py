@@ -114,9 +114,11 @@ def test_guarded_block_is_cancelled_when_lease_expires_during_system_suspend(clo
         held = granted(clock)
         # Simulate a system suspend: the lease's clock jumps ahead by the TTL, but the event loop's clock does not.
         asyncio.get_running_loop().call_soon(clock.sleep, TTL_S)
+        work = asyncio.create_task(asyncio.sleep(TTL_S / 2))
         with pytest.raises(LeaseLostError):
             async with Guard(held):
-                await asyncio.sleep(TTL_S / 2)
+                await work
+        assert work.cancelled()  # a block that runs to its end raises the same error
 
     asyncio.run(run())
 

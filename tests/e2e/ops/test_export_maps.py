@@ -53,6 +53,12 @@ def test_export_import_and_export_give_the_same_file_for_any_bytes() -> None:
         assert dict(typed) == values
 
 
+def test_values_survive_an_editor_that_strips_trailing_whitespace() -> None:
+    values = {b"/a/1": b"one \ntwo\n", b"/a/2": b"one\t\ntwo", b"/a/3": b"one\ntwo "}
+    saved = "".join(line.rstrip() + "\n" for line in written(values).splitlines())
+    assert read_export(saved.encode()).values == values
+
+
 def test_file_keeps_its_bytes_in_later_releases() -> None:
     values = {**VALUES, b"/a/6": b"\tx\ny", b"/a/7": b"", b"/a/8": b"010", b"/a/9": b"http://db:80/", b"/a/\xff": b"No"}
     assert written(values).splitlines() == [

@@ -2,9 +2,10 @@
 
 import pytest
 
+from quorate.errors import storage_error
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
-from quorate.sched.scheduler import BACKGROUND, BLOCKED, CLIENT, CONSENSUS, MORE, Job
+from quorate.sched.scheduler import BACKGROUND, BLOCKED, CLIENT, CONSENSUS, MORE, Job, Scheduler
 from tests.support.fakes.loop import FakeLoop
 
 MS = 1_000_000
@@ -106,6 +107,26 @@ def test_jobs_yield_to_an_fsync_for_a_bounded_time():
     while len(steps) == before:
         loop.turn()
     assert loop.now_ns - started_ns == limits.FSYNC_YIELD_NS + limits.JOB_SLICE_NS
+
+
+@pytest.mark.parametrize("from_storage", [False, True])
+def test_os_error_in_a_job_stops_the_member_only_if_it_is_from_storage(from_storage):
+    error = storage_error(OSError("no space")) if from_storage else PermissionError("/proc/self/stat")
+    due, fatal, reported = [], [], []
+
+    class Failing(Job):
+        def __init__(self):
+            self.client = "client"
+
+        def step(self):
+            raise error
+
+        def on_exception(self, raised):
+            reported.append(raised)
+
+    Scheduler(lambda: 0, due.append, lambda *_: None, fatal.append).add(Failing())
+    due.pop()()
+    assert (fatal, reported) == (([error], []) if from_storage else ([], [error]))
 
 
 def test_memory_budget_limits_total_and_per_client_usage():
