@@ -11,12 +11,15 @@ from typing import Final
 from tests.mutation.admission import ADMISSION
 from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
+from tests.mutation.client import CLIENT
+from tests.mutation.commands import COMMANDS
 from tests.mutation.comparison import COMPARISON
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
 from tests.mutation.growth import GROWTH
 from tests.mutation.leader_changes import LEADER_CHANGES
+from tests.mutation.tls import TLS
 from tests.mutation.volumes import VOLUMES
 
 CLUSTER: Final = (
@@ -147,6 +150,12 @@ CLUSTER: Final = (
 )
 
 DISK: Final = (
+    Fault(
+        "any-os-error-is-fatal",
+        "An OSError in a job stops the member as a disk failure would, although it is not from storage.",
+        Suite("tests/unit/sched/test_scheduler.py::test_os_error_in_a_job_stops_the_member_only_if_it_is_from_storage"),
+        (Edit("sched/scheduler.py", "if is_fatal(error):", "if is_fatal(error) or isinstance(error, OSError):"),),
+    ),
     Fault(
         "database-without-a-name",
         "A member that waited for the lock runs on a database file that was replaced meanwhile.",
@@ -655,4 +664,7 @@ FAULTS: Final = (
     *GROWTH,
     *UNTRUSTED_INPUT,
     *HISTORY,
+    *COMMANDS,
+    *CLIENT,
+    *TLS,
 )
