@@ -1,6 +1,6 @@
 """Test machines, each of which runs a real systemd in its own namespaces, on a private network.
 
-A machine sees the host's programs through an overlay and keeps its own writes in memory, so it has its own users,
+A machine sees the host's programs through overlays and keeps its own writes in memory, so it has its own users,
 units, /etc and /var. Its /etc/hosts lists the other machines. /opt/quorate is the Python environment that runs the
 tests. The host is not affected.
 
@@ -23,6 +23,9 @@ from tests.support.waiting import until
 SYSTEMD = "/lib/systemd/systemd"
 BOOT_S = 60
 HIDDEN_DIRS = ("/tmp", "/run", "/dev", "/var/lib")  # host directories that a test machine cannot see
+# As in tests.support.oracle, which needs pytest.
+_ROOT = Path(__file__).resolve().parents[3]
+_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"
 
 # A script that runs a command in a new cgroup, because systemd needs a cgroup of its own. Its arguments are a mount
 # point ($1), the cgroup's name ($2), and then the command.
@@ -38,7 +41,9 @@ _REMOVE_CGROUP = 'mount -t cgroup2 cgroup "$1"; find "$1/$2" -depth -type d -exe
 
 # The boot script of a test machine. It runs in the new namespaces, and then becomes the machine's first process.
 # Its arguments are the machine's folder ($1) and name ($2), the Python environment ($3), the environment's parent
-# directories that other users cannot enter ($4), and the location of all machines' home directories ($5).
+# directories that other users cannot enter ($4), the location of all machines' home directories ($5), and then the
+# host directories that the machine needs. Each of those gets its own overlay, because the overlay of / leaves out other
+# mounts. A bind mount would let the machine change the host's files.
 _BOOT = f"""
 set -e
 mount --make-rprivate /
@@ -67,6 +72,11 @@ DEVICES
 ln -s pts/ptmx dev/ptmx  # PrivateDevices= needs it
 mkdir dev/shm
 mount -t tmpfs tmpfs dev/shm
+for place in "${{@:6}}"; do
+  layer=$(mktemp -d -p "$1")
+  mkdir -p "$layer"/upper "$layer"/work ".$place"
+  env -C "$place" mount -t overlay -o lowerdir=.,upperdir="$layer"/upper,workdir="$layer"/work overlay "$1/root$place"
+done
 rm -rf etc/systemd/system/* etc/etcd etc/kubernetes opt/quorate usr/local/bin/etcd*
 for unit in modules-load remount-fs; do ln -s /dev/null etc/systemd/system/systemd-$unit.service; done
 mkdir -p opt home/all
@@ -131,6 +141,8 @@ class Machine:
         ]
         args = ["bash", "-c", _BOOT, "boot", str(self.folder), self.name, str(prefix)]
         args += [" ".join(dict.fromkeys(private_parents)), str(self.home.parent)]
+        needed = {Path(place).resolve() for place in (_ROOT, prefix, sys.base_prefix, _CACHE)}
+        args += [str(place) for place in sorted(needed) if place.is_dir()]  # a parent is mounted before its children
         command = ["unshare", "-mnpuiC", "--fork", "--kill-child", *args]
         with open(f"{self.folder}.log", "wb") as log:
             return subprocess.Popen(
