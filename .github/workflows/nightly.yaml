@@ -1,4 +1,6 @@
-name: Long suites
+# The gate and the searches run every night. A manual run adds the platforms.
+# Every job needs the git history, to build released commits. Each prints only a table, so its logs are always kept.
+name: Release check
 
 on:
   schedule:
@@ -9,11 +11,50 @@ permissions:
   contents: read
 
 jobs:
-  stage:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: .ci/install release
+      - run: make release-check
+      - if: always()
+        uses: ./.github/actions/keep-logs
+        with:
+          name: logs-gate
+
+  searches:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: .ci/install release
+      - run: make searches MINUTES=60
+      - if: always()
+        uses: ./.github/actions/keep-logs
+        with:
+          name: logs-searches
+
+  platforms:
+    if: github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
       matrix:
-        stage: [upgrade, slow, kubernetes, crash, sim, soak, etcd-suites, mutation, containers, cluster, install, guests, speed, differential]
+        stage: [kubernetes, containers, cluster, guests, windows, pythons, speed]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -22,12 +63,12 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0  # three stages build the last release
+          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/install release
-      - run: make release-check STAGES=${{ matrix.stage }} ARGS=--verbose
-      - if: failure() || cancelled()  # a timeout cancels the job
+      - run: make platforms STAGES=${{ matrix.stage }}
+      - if: always()
         uses: ./.github/actions/keep-logs
         with:
           name: logs-${{ matrix.stage }}

@@ -1,5 +1,5 @@
 name: Keep the logs
-description: Uploads the log files that tests, cluster nodes and the release check have left.
+description: Uploads the log files that tests, cluster nodes and the release check have left, and the fuzzer's failing inputs.
 
 inputs:
   name:
@@ -12,8 +12,8 @@ runs:
     # An archive, because an artifact refuses some characters in file names. Not every job creates all of these folders.
     - shell: bash
       run: |
-        { find /tmp build/cluster/logs ~/.cache/quorate/release-check -xdev -type f \
-          \( -name log -o -name '*.log' -o -path 'build/*' \) -print0 || true; } |
+        { find "${TMPDIR:-/tmp}" build/cluster/logs build/release-check .fuzz -xdev -type f \
+          \( -name log -o -name '*.log' -o -path 'build/*' -o -path '.fuzz/*/crash-*' \) -print0 || true; } |
           tar -czf logs.tar.gz --ignore-failed-read --null -T - || test $? = 1  # 1: a log was still growing
     - uses: actions/upload-artifact@v6
       with:
