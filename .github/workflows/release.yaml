@@ -12,6 +12,7 @@ permissions:
 jobs:
   tag:
     runs-on: ubuntu-24.04
+    timeout-minutes: 10
     outputs:
       image: ${{ steps.image.outputs.tag }}
     steps:
@@ -33,9 +34,11 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0  # pip cannot install from the git URL of a shallow clone
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
@@ -59,6 +62,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -75,6 +79,7 @@ jobs:
   chart:
     needs: tag
     runs-on: ubuntu-24.04
+    timeout-minutes: 10
     steps:
       - uses: actions/checkout@v5
         with:
@@ -89,6 +94,7 @@ jobs:
   site:
     needs: tag
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
         with:
@@ -102,6 +108,7 @@ jobs:
   collect:
     needs: [wheel, image, chart]
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
         with:
@@ -132,6 +139,7 @@ jobs:
   attest:
     needs: [collect, scan]
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     permissions:
       contents: read
       id-token: write
@@ -149,6 +157,7 @@ jobs:
     if: vars.PUBLISH_FILES == 'true'
     needs: attest
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     environment: release
     permissions:
       contents: write
@@ -167,8 +176,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        package: [quorate, quorate_client]
+        package: [quorate_etcd, quorate_client]
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     environment: pypi-${{ matrix.package }}  # PyPI accepts only one new project for each environment
     permissions:
       id-token: write
@@ -183,6 +193,7 @@ jobs:
     if: vars.PUBLISH_IMAGES == 'true'
     needs: [tag, attest]
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     environment: release
     steps:
       - uses: actions/download-artifact@v8
@@ -203,6 +214,7 @@ jobs:
     if: vars.PUBLISH_CHART == 'true'
     needs: attest
     runs-on: ubuntu-24.04
+    timeout-minutes: 10
     environment: release
     steps:
       - uses: actions/download-artifact@v8
@@ -221,6 +233,7 @@ jobs:
     if: vars.PUBLISH_SITE == 'true'
     needs: [site, attest]
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     environment: github-pages
     permissions:
       id-token: write

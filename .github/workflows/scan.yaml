@@ -15,6 +15,7 @@ permissions:
 jobs:
   scan:
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
         with:
