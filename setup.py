@@ -6,11 +6,10 @@ all modules. By default only the hot modules are fully optimized, which halves t
 QUORATE_PROFILE=generate instruments the hot modules, and QUORATE_PROFILE=use optimizes them with the profile that they
 have since written to build/. That needs GCC, and both builds must run in one source directory: see `make dist`.
 
-A build reuses the object files in build/: a C file is compiled again only if its text, headers or flags differ. mypyc
+Object files are cached in the folder QUORATE_OBJECT_CACHE, by default in build/: see tools/object_cache.py. mypyc
 always runs, because compiled modules also embed the constants that they import from interpreted ones.
 """
 
-import hashlib
 import os
 import re
 import runpy
@@ -29,6 +28,7 @@ ROOT = Path(__file__).resolve().parent
 sys.path.insert(0, str(ROOT / "tools"))
 
 from compiled import client_modules, compiled_modules, hot_modules  # noqa: E402
+from object_cache import ObjectCache  # noqa: E402
 
 CORES = os.cpu_count() or 1
 TARGET = Path(f"build/c-{sys.implementation.cache_tag}")
@@ -127,14 +127,6 @@ def joined(library: Extension) -> list[str]:
     return [str(TARGET / unit) for unit in units]
 
 
-def digest(command: object, paths: list[str]) -> str:
-    """Return a hash of a compiler command and the contents of the files that it reads."""
-    found = hashlib.sha256(repr((sys.version, command)).encode())
-    for path in paths:
-        found.update(Path(path).read_bytes())
-    return found.hexdigest()
-
-
 class ParallelBuild(build_ext):
     """Compiles on all cores and prints progress. setuptools would compile an extension's files one at a time."""
 
@@ -142,29 +134,29 @@ class ParallelBuild(build_ext):
         """Build the extensions in parallel."""
         super().finalize_options()
         self.parallel = CORES
-        self.force = True  # `compile_one` compares contents, where setuptools would compare modification times
+        self.force = True  # the object cache compares contents, where setuptools would compare modification times
 
     def build_extensions(self) -> None:
         """Compile and link."""
         compile_some = self.compiler.compile
         pool = ThreadPoolExecutor(CORES)
-        runtime = digest(self.compiler.compiler_so, sorted(map(str, TARGET.glob("runtime/**/*.[ch]"))))
+        cache = ObjectCache(Path(os.environ.get("QUORATE_OBJECT_CACHE") or "build/objects"))
+        runner = "call" if hasattr(self.compiler, "call") else "spawn"  # older versions of setuptools have only spawn
+        run = getattr(self.compiler, runner)
+
+        def run_cached(command: list[str], **options: Any) -> None:
+            if "-c" in command:
+                cache.compile(command, lambda changed: run(changed, **options))
+            else:
+                run(command, **options)
 
         def compile_one(source: str, options: dict[str, Any]) -> list[str]:
             kind = Path(source).name.partition("_")[0]
             level = f"-O{os.environ['QUORATE_OPT']}" if "QUORATE_OPT" in os.environ else LEVELS.get(kind, "-O1")
             profiled = PROFILE_FLAGS[PROFILE] if kind in ("hot", "runtime") else []
             options["extra_postargs"] = [*options["extra_postargs"], level, *profiled]
-            objects: list[str] = self.compiler.object_filenames([source], output_dir=options["output_dir"])
-            stamp = Path(objects[0]).with_suffix(".sha256")
-            generated_headers = [path for path in options["depends"] if "__native" in path]
-            inputs = digest((runtime, options["extra_postargs"], options["macros"]), [source, *generated_headers])
-            if stamp.exists() and stamp.read_text() == inputs:
-                return objects
-            stamp.unlink(missing_ok=True)
-            compile_some([source], **options)
-            stamp.write_text(inputs)
-            if kind in LEVELS:
+            objects: list[str] = compile_some([source], **options)
+            if kind in LEVELS and Path(objects[0]) not in cache.hits:
                 print(f"quorate: compiled {Path(source).name}", flush=True)
             return objects
 
@@ -174,8 +166,14 @@ class ParallelBuild(build_ext):
             return [name for part in parts for name in part.result()]
 
         self.compiler.compile = compile_all
-        with pool:
-            super().build_extensions()
+        setattr(self.compiler, runner, run_cached)
+        try:
+            with pool:
+                super().build_extensions()
+        finally:
+            cache.trim()
+        total = len(cache.hits) + len(cache.misses)
+        print(f"quorate: reused {len(cache.hits)} of {total} object files from {cache.folder}", flush=True)
 
 
 def description(root: Path) -> str:
