@@ -384,7 +384,7 @@ override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 	touch $@
 
 # The stamp holds a checksum of the package's files, so that added, removed and restored files are noticed too.
-PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml requirements.lock setup.py tools/compiled.py
+PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml requirements.lock setup.py tools/compiled.py tools/object_cache.py
 checksum = $(shell find $(1) -type f -not -path '*/__pycache__/*' -exec cksum {} + | LC_ALL=C sort | cksum)
 BUILD := $(call checksum,$(PACKAGE)) pure=$(filter 1,$(QUORATE_PURE)) opt=$(QUORATE_OPT)
 ifneq ($(BUILD) wheel=$(USE_WHEEL),$(shell cat .venv/.built 2>/dev/null))

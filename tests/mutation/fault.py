@@ -70,8 +70,9 @@ class Suite:
     path: str
 
     def arguments(self) -> list[str]:
-        """Return the Python arguments that run the tests."""
-        return ["-m", "pytest", "-x", "-p", "no:cacheprovider", "-o", "pythonpath=", *shlex.split(self.path)]
+        """Return the Python arguments that run the tests. Only those that CI runs count."""
+        options = ["-x", "--tier=ci", "-p", "no:cacheprovider", "-o", "pythonpath="]
+        return ["-m", "pytest", *options, *shlex.split(self.path)]
 
 
 @dataclass(frozen=True)
@@ -85,7 +86,7 @@ class Fault:
 
     def files(self) -> set[str]:
         """Return the files that the mutation edits, and the file of its tests, relative to the repository."""
-        tests = self.finder.path.split()[:1] if isinstance(self.finder, Suite) else []
+        tests = [self.finder.path.split()[0].partition("::")[0]] if isinstance(self.finder, Suite) else []
         return {*tests, *(f"src/quorate/{edit.path}" for edit in self.edits)}
 
     def edited(self) -> dict[str, str]:

@@ -14,11 +14,15 @@ from tests.mutation.archive import ARCHIVE
 from tests.mutation.client import CLIENT
 from tests.mutation.commands import COMMANDS
 from tests.mutation.comparison import COMPARISON
+from tests.mutation.console import CONSOLE
 from tests.mutation.disk_loss import DISK_LOSS
+from tests.mutation.doctor import DOCTOR, PROBE, REPAIR
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
 from tests.mutation.growth import GROWTH
+from tests.mutation.http_api import GATEWAY, HTTP
 from tests.mutation.leader_changes import LEADER_CHANGES
+from tests.mutation.proxies import PROXIES
 from tests.mutation.tls import TLS
 from tests.mutation.volumes import VOLUMES
 
@@ -664,6 +668,13 @@ FAULTS: Final = (
     *GROWTH,
     *UNTRUSTED_INPUT,
     *HISTORY,
+    *CONSOLE,
+    *DOCTOR,
+    *PROBE,
+    *REPAIR,
+    *PROXIES,
+    *GATEWAY,
+    *HTTP,
     *COMMANDS,
     *CLIENT,
     *TLS,

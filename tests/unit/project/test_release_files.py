@@ -43,10 +43,10 @@ def test_manual_and_manifests_name_the_current_version():
     assert re.findall(r"^## (?!Unreleased$)(\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
 
 
-def test_nightly_workflow_runs_every_stage_of_the_release_check():
+def test_nightly_workflow_can_run_every_platform():
     workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yaml").read_text())
-    stages = runpy.run_path(str(ROOT / "tools/release_check.py"))["stages"]
-    assert workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"] == list(stages(0))
+    stages = runpy.run_path(str(ROOT / "tools/release_check.py"))["platforms"]()
+    assert workflow["jobs"]["platforms"]["strategy"]["matrix"]["stage"] == list(stages)
 
 
 def test_classifiers_wheels_and_readme_name_the_python_versions_that_are_tested():
