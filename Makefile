@@ -13,14 +13,14 @@ unexport WHEEL  # tests run make in copies of the checkout
 
 # These run a module or pytest from the source tree, with members from the compiled build.
 MODULE := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" PYTHONPATH=src:. $(BIN)/python -m
-PYTEST := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" $(BIN)/python -m pytest
+PYTEST := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" $(BIN)/python -m pytest --tier=release -o faulthandler_timeout=0
 
 # pip installs the versions of the lock file, also into its build environments. It splits these variables at spaces.
 CHECKOUT_URL := file://$(subst $() ,%20,$(CURDIR))
 LOCKED := PIP_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock" PIP_BUILD_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock"
 
 # All checkouts share their compiled objects.
-export QUORATE_OBJECT_CACHE := $(CACHE)/objects
+export QUORATE_OBJECT_CACHE ?= $(CACHE)/objects
 
 # The formatter of the console's JavaScript is optional, except in CI.
 BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format
@@ -78,15 +78,11 @@ format: .venv/.dev ## Format the code
 	$(BIN)/ruff format .
 	$(BIOME) --write
 
-test: .venv/.dev ## Run the quick tests on the source; compiles nothing. ARGS goes to pytest
-	$(BIN)/python tools/test.py $(ARGS)
+test: .venv/.dev ## Run the quick tests on the source; compiles nothing. TIER=ci adds CI's tests; ARGS goes to pytest
+	$(BIN)/python tools/test.py source $(or $(TIER),quick) $(ARGS)
 
-check: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run the long tests, and test the compiled build. ARGS goes to pytest
-	$(BIN)/python tools/test.py --long $(ARGS)
-
-slow: build .venv/.dev .venv/real-3.4 .venv/oracle upstream ## Run the tests that take minutes each, except Kubernetes'; needs Go
-	QUORATE_SLOW=1 $(PYTEST) -n3 --dist=loadfile -o faulthandler_timeout=0 -m "slow and not alone" --ignore=tests/compat/kubernetes
-	QUORATE_SLOW=1 $(PYTEST) -rP -o faulthandler_timeout=0 -m alone
+check: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run CI's tests on the compiled build. TIER=release adds the gate's; ARGS goes to pytest
+	$(BIN)/python tools/test.py compiled $(or $(TIER),ci) $(ARGS)
 
 # The interpreter comes from PATH; if that has none of this version, micromamba installs it.
 PY := $(NEWEST)
@@ -201,7 +197,7 @@ etcd3-suite: build .venv/.dev .venv/oracle ## Run python-etcd3's tests on quorat
 	$(BIN)/python tools/etcd3_suite.py $(if $(REAL),--bin $(REAL),--bin $(BIN))
 
 kubernetes: build .venv/.dev $(ETCD) $(KUBERNETES) ## Run Kubernetes on both servers; the first run builds it
-	QUORATE_SLOW=1 $(PYTEST) -o faulthandler_timeout=0 tests/compat/kubernetes
+	QUORATE_KUBERNETES=1 $(PYTEST) tests/compat/kubernetes
 
 ##@ Benchmark
 
@@ -360,7 +356,7 @@ screenshots: build .venv/.dev ## The console's screenshots; needs Chromium
 	$(MODULE) tests.e2e.console.pictures
 
 gateway-responses: .venv/.dev $(ETCD) ## The recorded responses of etcd's JSON gateway
-	QUORATE_RECORD=1 $(BIN)/python -m pytest tests/compat/gateway -k 3.7
+	QUORATE_RECORD=1 $(PYTEST) tests/compat/gateway -k 3.7
 
 kubernetes-values: build .venv/.dev $(KUBERNETES) ## The recorded Kubernetes objects for the tests of `etcdctl get -w yaml`
 	$(MODULE) tests.compat.kubernetes.record
@@ -374,6 +370,8 @@ gateway-answers: gateway-responses
 pictures: screenshots
 planted: mutation
 real: upstream
+slow: TIER = release
+slow: upstream check
 surface: api-listing
 override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 

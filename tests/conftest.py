@@ -1,4 +1,4 @@
-"""Shared fixtures and markers. `make test` leaves out the `long` tests, which `make check` runs.
+"""Shared fixtures, and the order of the tests. tests/support/tiers.py says when each test runs.
 
 With QUORATE_REPEATABLE=1, as in CI, Hypothesis tries the same examples in every run. It has no deadline, because the
 machine may be busy.
@@ -22,14 +22,8 @@ from quorate.client import BlockingClient
 from tests.support import oracle
 from tests.support.oracle import Member, running
 
-# These suites are too slow for `make test` and get the `long` marker, as does every test that starts upstream etcd.
-LONG = (
-    "e2e/attacks/", "e2e/audit/", "e2e/backup/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/",
-    "e2e/deploy/", "e2e/operators/", "e2e/packaging/", "e2e/proxy/", "e2e/repair/", "e2e/tls/",
-    "compat/differential/", "compat/etcdctl/", "compat/etcdutl/", "compat/gateway/", "compat/interchange/",
-    "compat/python_clients/", "mutation/", "sim/", "e2e/client/test_applications.py",
-)  # fmt: skip
-QUICK_SEEDS = 3  # how many seeds of a unit test `make test` runs; the others are `long`
+# These folders need a platform, and are collected only if its make target has set the variable.
+PLATFORMS = {"containers": "QUORATE_SANDBOX", "cluster": "QUORATE_CLUSTER", "compat/kubernetes": "QUORATE_KUBERNETES"}
 
 # These files take the longest. They start first, so that no worker is left running one of them alone at the end.
 FIRST = (
@@ -38,7 +32,12 @@ FIRST = (
     "mutation/test_edits.py", "e2e/docs/test_migrating.py",
 )  # fmt: skip
 
-pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips", "tests.support.strict_members"]
+pytest_plugins = [
+    "quorate.testing.fixtures",
+    "tests.support.skips",
+    "tests.support.strict_members",
+    "tests.support.tiers",
+]
 
 oracle.use_fork_server = sys.platform == "linux"
 # At the default cost, a login on a busy machine can take longer than a client's timeout.
@@ -60,7 +59,7 @@ settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1
 
 @pytest.fixture(
     scope="module",
-    params=[pytest.param("quorate", marks=pytest.mark.process), pytest.param("upstream", marks=pytest.mark.oracle)],
+    params=[pytest.param("quorate", marks=pytest.mark.process), pytest.param("upstream", marks=pytest.mark.tier("ci"))],
 )
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """Start a member that a module's tests share. The tests run once with Quorate and once with upstream etcd.
@@ -83,16 +82,9 @@ def _below_tests(path: Path) -> str:
     return path.as_posix().removeprefix(f"{Path(__file__).parent}/")
 
 
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip importing the suites in LONG when the run excludes tests that are marked `long`.
-
-    The tests in containers/ and cluster/ are collected only in their sandboxes.
-    """
-    if _below_tests(collection_path) == "containers" and os.environ.get("QUORATE_SANDBOX") != "1":
-        return True
-    if _below_tests(collection_path) == "cluster" and "QUORATE_CLUSTER" not in os.environ:
-        return True
-    return (config.option.markexpr == "not long" and f"{_below_tests(collection_path)}/" in LONG) or None
+def pytest_ignore_collect(collection_path: Path) -> bool | None:
+    variable = PLATFORMS.get(_below_tests(collection_path))
+    return True if variable and not os.environ.get(variable) else None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -121,49 +113,17 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
-def _upstream_variants(items: list[pytest.Item]) -> list[pytest.Item]:
-    """Return the end-to-end tests that repeat a test of Quorate with upstream etcd as the server."""
-
-    def has_parameter(item: pytest.Item, value: str) -> bool:
-        parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
-        return any(isinstance(each, str) and each == value for each in parameters)
-
-    e2e = [item for item in items if _below_tests(item.path).startswith("e2e/")]
-    of_quorate = {item.nodeid.partition("[")[0] for item in e2e if has_parameter(item, "quorate")}
-    return [item for item in e2e if has_parameter(item, "upstream") and item.nodeid.partition("[")[0] in of_quorate]
-
-
-def _further_seeds(items: list[pytest.Item]) -> Iterator[pytest.Item]:
-    """Yield the unit tests whose `seed` parameter is not among the first QUICK_SEEDS of their function."""
-    positions: dict[str, dict[object, int]] = {}
-    for item in items:
-        if hasattr(item, "callspec") and "seed" in item.callspec.params and _below_tests(item.path).startswith("unit/"):
-            seeds = positions.setdefault(item.nodeid.partition("[")[0], {})
-            if seeds.setdefault(item.callspec.params["seed"], len(seeds)) >= QUICK_SEEDS:
-                yield item
-
-
 def _shuffled_position(test: str, seed: str) -> list[float]:
     """Return a sort key. A file's tests stay together, and keep their order if the file runs alone."""
     return [random.Random(f"{seed} {name}").random() for name in (test.partition("::")[0], test)]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Order the tests, mark the long-running ones as `long`, and skip those marked `slow` unless QUORATE_SLOW=1."""
-    for item in _further_seeds(items):
-        item.add_marker(pytest.mark.long)
+    """Order the tests."""
     if seed := os.environ.get("QUORATE_SHUFFLE"):
         items.sort(key=lambda item: _shuffled_position(item.nodeid, seed))
     else:
         items.sort(key=lambda item: _below_tests(item.path) not in FIRST)
-    for item in _upstream_variants(items):
-        item.add_marker(pytest.mark.slow)
-    skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
-        path = _below_tests(item.path)
-        if path.startswith("unit/") and (item.get_closest_marker("oracle") or item.get_closest_marker("process")):
+        if _below_tests(item.path).startswith("unit/") and item.get_closest_marker("process"):
             raise pytest.UsageError(f"{item.nodeid} starts a server process: move it to tests/e2e or tests/compat")
-        if path.startswith(LONG) or item.get_closest_marker("oracle"):
-            item.add_marker(pytest.mark.long)
-        if item.get_closest_marker("slow") and os.environ.get("QUORATE_SLOW") != "1":
-            item.add_marker(skip)

@@ -1,10 +1,8 @@
 """Run the test suites on all cores. Further arguments are passed to pytest.
 
-python tools/test.py            `make test`: the quick tests. Everything runs from the source tree, interpreted.
-python tools/test.py --long     `make check`: the long tests and all that start a member, with compiled members.
-                                Also the tests in COMPILED, which import the compiled modules themselves.
-
-If the arguments name paths, all tests there run, whether they are quick or long.
+python tools/test.py source TIER      `make test`: everything runs from the source tree, interpreted.
+python tools/test.py compiled TIER    `make check`: members and commands run from the compiled build. The tests in
+                                      COMPILED also import it; the others replace functions, which needs the source.
 """
 
 from __future__ import annotations
@@ -22,47 +20,46 @@ SIMULATED_PACKAGES = ("server", "mvcc", "raft", "wire", "lease", "auth", "gatewa
 SIMULATED = ("tests/sim", *(f"tests/unit/{package}" for package in SIMULATED_PACKAGES))
 STORAGE = "tests/unit/storage"
 COMPILED = (*SIMULATED, STORAGE)
-LONG = ("-m", "long or process", *(f"--ignore={path}" for path in COMPILED))
+# A quick test that starts no member would repeat exactly what `make test` has run.
+OTHERS = ("-m", "tier or process", *(f"--ignore={path}" for path in COMPILED))
 CORES = os.cpu_count() or 1
-LONG_WORKERS = CORES + 4  # these tests often wait for timeouts, so one worker per core would leave the cores idle
+WAITING_WORKERS = CORES + 4  # process tests often wait for timeouts, so one worker per core would leave the cores idle
 NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
 # pytest's options whose value can look like a path under tests/
 OPTIONS_WITH_VALUE = ("-k", "-m", "--ignore", "--ignore-glob", "--deselect", "--confcutdir", "--rootdir", "--junitxml")
 
 
-def main() -> int:
-    arguments = sys.argv[1:]
-    paths = named_paths(arguments)
+def main(build: str, tier: str, *options: str) -> int:
     os.environ["PYTHONHASHSEED"] = "random"
-    if arguments[:1] != ["--long"]:
+    arguments = [f"--tier={tier}", *options]
+    if build == "source":
         os.environ.pop("QUORATE_ETCD", None)
         os.environ["PYTHONPATH"] = str(ROOT / "src")  # also for the installed commands
-        return pytest(CORES + 1, *([] if paths else ["-m", "not long"]), *arguments)
-    del arguments[0]
+        return pytest(CORES + 1, *arguments)
     os.environ["QUORATE_ETCD"] = str(Path(sys.executable).with_name("etcd"))
-    if paths:
-        options = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
-        return pytest(CORES + 1, *options, *arguments)
-    if not arguments:  # with options such as --pdb or --junitxml, two runs cannot overlap
-        return check_everything()
-    first = pytest(LONG_WORKERS, *LONG, *arguments)
+    if paths := named_paths(arguments):
+        imports = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
+        return pytest(CORES + 1, *imports, *arguments)
+    if not options:  # with options such as --pdb or --junitxml, two runs cannot overlap
+        return check_everything(*arguments)
+    first = pytest(WAITING_WORKERS, *OTHERS, *arguments)
     print("Running the core packages' tests with the compiled modules:", flush=True)
     second = pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
     return max({first, second} - {NO_TESTS}, key=abs, default=NO_TESTS)
 
 
-def check_everything() -> int:
+def check_everything(tier: str) -> int:
     """Run all of `make check`. The simulations run at the lowest priority, while the other tests wait."""
     with tempfile.TemporaryFile("w+", errors="replace") as output:
-        command = ["nice", "-n", "19", *pytest_command(CORES, *IMPORT_INSTALLED, *SIMULATED)]
+        command = ["nice", "-n", "19", *pytest_command(CORES, tier, *IMPORT_INSTALLED, *SIMULATED)]
         with subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output) as simulations:
-            long = pytest(LONG_WORKERS, *LONG)
+            others = pytest(WAITING_WORKERS, tier, "--durations=20", *OTHERS)
             print("Running the core packages' tests with the compiled modules:", flush=True)
-            storage = pytest(CORES, *IMPORT_INSTALLED, STORAGE)
+            storage = pytest(CORES, tier, *IMPORT_INSTALLED, STORAGE)
         output.seek(0)
         print(output.read(), end="")
-    return long or storage or simulations.returncode
+    return others or storage or simulations.returncode
 
 
 def named_paths(arguments: list[str]) -> list[str]:
@@ -84,4 +81,4 @@ def pytest(workers: int, *arguments: str) -> int:
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    raise SystemExit(main(*sys.argv[1:]))

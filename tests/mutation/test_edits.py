@@ -12,10 +12,13 @@ import pytest
 from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
-from tests.support.tiers import slow
 
 BY_NAME = {fault.name: fault for fault in FAULTS}
-DETECTED = [BY_NAME["answer-before-sync"], *slow(BY_NAME["compares-ignored"], BY_NAME["quiet-days-expire"])]
+DETECTED = [
+    BY_NAME["answer-before-sync"],
+    pytest.param(BY_NAME["compares-ignored"], marks=pytest.mark.tier("release")),
+    pytest.param(BY_NAME["quiet-days-expire"], marks=pytest.mark.tier("release")),
+]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
@@ -33,6 +36,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return compiled_source(tmp_path_factory.mktemp("mutated"))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", DETECTED, ids=lambda fault: fault.name)
 def test_simulator_detects_the_mutation(fault: Fault, source: Path) -> None:
     outcome = run_mutation(fault, source)

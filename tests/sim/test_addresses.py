@@ -37,6 +37,7 @@ def start_copy(run, original, listed):
     return copy
 
 
+@pytest.mark.tier("ci")
 def test_copy_stays_out_after_its_original_has_stopped():
     run, _, original, _ = whole_cluster()
     copy = start_copy(run, original, {})
@@ -47,6 +48,7 @@ def test_copy_stays_out_after_its_original_has_stopped():
     assert copy.activity() == "copy"
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("flag_seen", [False, True], ids=["marked", "marked-by-0.2.0-despite-the-flag"])
 def test_forced_copy_serves_alone_and_restarts_without_the_flag(flag_seen):
     run, _, original, _ = whole_cluster()
@@ -61,6 +63,7 @@ def test_forced_copy_serves_alone_and_restarts_without_the_flag(flag_seen):
     assert is_whole(run.machines)
 
 
+@pytest.mark.tier("ci")
 def test_forgotten_force_flag_does_not_release_a_copy_in_the_place_of_a_member():
     run, _, original, copy = whole_cluster()
     copy.become_copy_of(original)
@@ -71,6 +74,7 @@ def test_forgotten_force_flag_does_not_release_a_copy_in_the_place_of_a_member()
     assert copy.activity() == "copy"
 
 
+@pytest.mark.tier("ci")
 def test_rolling_move_does_not_cut_off_a_member_that_has_not_moved():
     run, leader, *followers = whole_cluster()
     run.initial.update(new_urls(run))
@@ -86,6 +90,7 @@ def test_rolling_move_does_not_cut_off_a_member_that_has_not_moved():
     eventually(run, lambda: is_whole(run.machines))
 
 
+@pytest.mark.tier("ci")
 def test_members_correct_their_urls_while_the_old_ones_still_work():
     run, *machines = whole_cluster()
     run.initial.update(new_urls(run))
@@ -97,6 +102,7 @@ def test_members_correct_their_urls_while_the_old_ones_still_work():
     eventually(run, lambda: is_whole(machines) and registered(machines[0]) == run.initial)
 
 
+@pytest.mark.tier("ci")
 def test_members_move_back_right_after_the_member_list_has_changed():
     run, *machines = whole_cluster()
     for urls in (new_urls(run), dict(run.initial)):
@@ -119,6 +125,7 @@ def clone_majority():
     return run, clones, third
 
 
+@pytest.mark.tier("ci")
 def test_clones_stay_apart_from_originals_that_return_even_after_a_restart():
     run, clones, third = clone_majority()
     for clone in clones:
@@ -131,6 +138,7 @@ def test_clones_stay_apart_from_originals_that_return_even_after_a_restart():
     assert [registered(machine) for machine in run.machines] == [run.initial] * 3
 
 
+@pytest.mark.tier("ci")
 def test_clones_do_not_take_over_the_remaining_original():
     run, clones, third = clone_majority()
     third.resume()
@@ -139,6 +147,7 @@ def test_clones_do_not_take_over_the_remaining_original():
     assert (third.server.raft.leader, registered(third)) == (0, run.initial)
 
 
+@pytest.mark.tier("ci")
 def test_first_clone_does_not_pass_for_a_rolling_move_after_all_originals_have_stopped():
     run, first, second, third = whole_cluster()
     run.calm = False
@@ -155,6 +164,7 @@ def test_first_clone_does_not_pass_for_a_rolling_move_after_all_originals_have_s
     assert (third.server.raft.leader, registered(third)) == (0, run.initial)
 
 
+@pytest.mark.tier("ci")
 def test_clones_admit_no_member_until_their_member_list_is_updated():
     run, (clone, other), third = clone_majority()
     other.kill()
@@ -177,6 +187,7 @@ def test_moved_member_whose_database_lists_no_members_yet_corrects_its_entry():
     eventually(run, lambda: machine.server and machine.server.cluster.member_list()[0].peer_urls == [machine.url])
 
 
+@pytest.mark.tier("ci")
 def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
     run, leader, mover, other = whole_cluster()
     member_id, urls = mover.volume.member_id, ["http://later:2380"]
@@ -190,6 +201,7 @@ def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
     assert leader.server.cluster.members[member_id].peer_urls == urls
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("updated", range(3))
 def test_member_update_by_hand_is_not_undone_between_two_rounds(updated):
     run, *machines = whole_cluster()
@@ -201,6 +213,7 @@ def test_member_update_by_hand_is_not_undone_between_two_rounds(updated):
         assert registered(leader)[machine.name] == urls
 
 
+@pytest.mark.tier("ci")
 def test_entry_that_an_update_by_hand_has_overtaken_does_not_count_in_a_later_move():
     run, leader, mover, updated = whole_cluster()
     member_id, first_url = updated.volume.member_id, updated.url

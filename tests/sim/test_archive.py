@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from tests.sim.archive.steps import FAULTS, play
 
+pytestmark = pytest.mark.tier("ci")
 
+
+@pytest.mark.tier("release")
 def test_archive_keeps_its_guarantees_for_a_year():
     reached = sum(map(play, range(1, 31)), Counter())
     assert {"format 1", "splits", *[each.__name__ for each in FAULTS]} <= reached.keys()
@@ -22,6 +27,7 @@ def test_refusal_of_a_clone_at_the_same_address_does_not_keep_the_original_out_a
     assert play(1, ["clone", "downtime"]).keys() >= {"clone", "downtime"}
 
 
+@pytest.mark.tier("release")
 def test_cluster_that_moves_back_is_admitted_and_restores_no_earlier_history():
     assert play(2, ["move_back", "empty_cluster"]).keys() >= {"move_back", "empty_cluster"}
 

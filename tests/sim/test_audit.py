@@ -19,6 +19,8 @@ from quorate.sim.node import Node
 from tests.sim.cluster import Cluster
 from tests.unit.audit.harness import DirectSink
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @contextmanager
 def recording(node: Node, path: Path) -> Iterator[None]:

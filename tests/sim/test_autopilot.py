@@ -13,9 +13,9 @@ from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.poll import Round
 from tests.sim.cluster import QUOTA, VALUE, Cluster, slow_down_copies
-from tests.support.tiers import slow
 
 
+@pytest.mark.tier("ci")
 def test_fragmented_members_are_defragmented_once_and_the_leader_last() -> None:
     cluster = Cluster()
     cluster.fragment()
@@ -27,6 +27,7 @@ def test_fragmented_members_are_defragmented_once_and_the_leader_last() -> None:
     assert len(cluster.world.observer.leaders) == 1
 
 
+@pytest.mark.tier("ci")
 def test_defragmentation_waits_for_a_member_that_is_down() -> None:
     cluster = Cluster()
     cluster.followers[0].kill()
@@ -40,6 +41,7 @@ def test_defragmentation_waits_for_a_member_that_is_down() -> None:
     assert cluster.warnings() == {}
 
 
+@pytest.mark.tier("ci")
 def test_autopilot_defragmentation_waits_for_a_manual_defragmentation() -> None:
     cluster = Cluster()
     backend = cluster.followers[0].member()[0].backend
@@ -62,6 +64,7 @@ def test_autopilot_defragmentation_waits_for_a_manual_defragmentation() -> None:
     assert cluster.actions("defragment")
 
 
+@pytest.mark.tier("ci")
 def test_new_leader_waits_for_the_defragmentation_that_its_predecessor_started() -> None:
     cluster = Cluster()
     first, second = sorted(cluster.followers, key=lambda node: node.member_id)
@@ -81,6 +84,7 @@ def test_new_leader_waits_for_the_defragmentation_that_its_predecessor_started()
     assert [each.member_id for each in successor.actions] == [cluster.leader.member_id, second.member_id]
 
 
+@pytest.mark.tier("ci")
 def test_members_without_autopilot_or_disk_space_are_not_defragmented() -> None:
     cluster = Cluster()
     plain, full = cluster.followers
@@ -94,6 +98,7 @@ def test_members_without_autopilot_or_disk_space_are_not_defragmented() -> None:
     assert sum("not-enabled" in line for line in cluster.world.lines) == 1
 
 
+@pytest.mark.tier("ci")
 def test_failed_defragmentations_are_retried_less_and_less_often() -> None:
     cluster = Cluster()
     broken = cluster.followers[0]
@@ -122,6 +127,7 @@ def test_defragmentation_starts_only_for_latest_request_from_current_leader() ->
     assert poll(ticket=poll().ticket).defragmenting
 
 
+@pytest.mark.tier("ci")
 def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -> None:
     cluster = Cluster(2 * QUOTA)
     cluster.followers[0].member()[0].quota.limit_bytes = QUOTA
@@ -134,7 +140,11 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
     assert min(kept) * len(VALUE) > QUOTA // 4
 
 
-@pytest.mark.parametrize("seconds", [*slow(0, 30), 120])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    "seconds",
+    [pytest.param(0, marks=pytest.mark.tier("release")), pytest.param(30, marks=pytest.mark.tier("release")), 120],
+)
 def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
     slow_down_copies(monkeypatch, seconds)
     cluster = Cluster(4 * QUOTA)
@@ -145,6 +155,7 @@ def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
     assert cluster.actions("defragment")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("alarm", [False, True])
 def test_defragmentation_yields_to_a_compaction_unless_nospace_is_raised(monkeypatch, alarm):
     slow_down_copies(monkeypatch, 60)
@@ -167,6 +178,7 @@ def test_defragmentation_yields_to_a_compaction_unless_nospace_is_raised(monkeyp
     assert cluster.actions("defragment")[0] == (member_id, "done" if alarm else "failed")
 
 
+@pytest.mark.tier("ci")
 def test_stopped_defragmentation_is_retried_without_a_backoff(monkeypatch):
     slow_down_copies(monkeypatch, 60)
     monkeypatch.setattr(policy, "defrag_must_yield", lambda *_: True)
@@ -176,6 +188,7 @@ def test_stopped_defragmentation_is_retried_without_a_backoff(monkeypatch):
     assert cluster.actions("defragment").count((cluster.leader.member_id, "failed")) > 3
 
 
+@pytest.mark.tier("ci")
 def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     cluster = Cluster()
     count = 0
@@ -202,6 +215,7 @@ def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     assert cluster.warnings() == {}
 
 
+@pytest.mark.tier("ci")
 def test_under_nospace_history_is_compacted_once_a_defragmentation_was_not_enough() -> None:
     cluster = Cluster(QUOTA // 2)
     with pytest.MonkeyPatch.context() as patch:
@@ -219,6 +233,7 @@ def test_under_nospace_history_is_compacted_once_a_defragmentation_was_not_enoug
     assert cluster.put("key").error is None
 
 
+@pytest.mark.tier("ci")
 def test_near_the_quota_a_compaction_keeps_pace_with_the_writes() -> None:
     cluster = Cluster()
     cluster.server.store.compactor._batch_limit, cluster.server.store.compactor._sleep_ns = 1, 100 * MILLISECOND
@@ -261,6 +276,7 @@ def test_stale_nospace_alarm_is_disarmed_before_restarted_member_is_ready() -> N
     assert not node.server.alarms.no_space
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("marked", [True, False])
 def test_learner_is_auto_promoted_only_if_requested_and_started(marked: bool) -> None:
     cluster = Cluster()
@@ -276,6 +292,7 @@ def test_learner_is_auto_promoted_only_if_requested_and_started(marked: bool) ->
     assert cluster.server.cluster.member(added).is_learner is not marked
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(8))
 def test_history_stays_after_restarts_if_a_defragmentation_is_enough(seed: int) -> None:
     rng = random.Random(seed)
@@ -298,6 +315,7 @@ def test_history_stays_after_restarts_if_a_defragmentation_is_enough(seed: int) 
     assert cluster.put("key").error is None
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("alarm", [False, True])
 def test_compaction_replaces_a_blocked_defragmentation_only_to_prevent_nospace(
     monkeypatch: pytest.MonkeyPatch, alarm: bool
@@ -316,6 +334,7 @@ def test_compaction_replaces_a_blocked_defragmentation_only_to_prevent_nospace(
     assert bool(cluster.actions("compact")) is not alarm
 
 
+@pytest.mark.tier("ci")
 def test_voter_that_restarts_with_a_small_quota_causes_no_compaction() -> None:
     cluster = Cluster(100 * QUOTA)
     cluster.age()
@@ -325,6 +344,7 @@ def test_voter_that_restarts_with_a_small_quota_causes_no_compaction() -> None:
     assert "looks like a mistake" in cluster.warnings()["small-quota"]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("percent", [130, 200])
 def test_learner_with_a_small_quota_causes_no_compaction_and_is_promoted_once_corrected(percent: int) -> None:
     cluster = Cluster(100 * QUOTA)
@@ -342,6 +362,7 @@ def test_learner_with_a_small_quota_causes_no_compaction_and_is_promoted_once_co
     assert cluster.warnings() == {}
 
 
+@pytest.mark.tier("ci")
 def test_periodic_compactions_cause_another_defragmentation_only_if_the_space_stays_free(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -357,6 +378,7 @@ def test_periodic_compactions_cause_another_defragmentation_only_if_the_space_st
     assert len(cluster.actions("defragment")) == 6
 
 
+@pytest.mark.tier("ci")
 def test_small_quota_causes_no_compaction_if_the_other_quotas_are_unknown() -> None:
     cluster = Cluster(100 * QUOTA)
     cluster.age()
@@ -366,6 +388,7 @@ def test_small_quota_causes_no_compaction_if_the_other_quotas_are_unknown() -> N
     assert cluster.server.autopilot.actions.space.check_quotas(current) == [report.member_id]
 
 
+@pytest.mark.tier("ci")
 def test_writes_that_have_stopped_cause_no_early_compaction() -> None:
     cluster = Cluster(100 * QUOTA)
     for _ in range(60):

@@ -66,6 +66,7 @@ def test_backup_follows_the_leader_without_waiting_for_a_poll(world):
     expect_only_uploader(world, agents[0])
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", ["pause", "hanging store"])
 def test_follower_uploads_while_the_leaders_agent_cannot(world, fault):
     leader, *followers = world.start_members(3)
@@ -103,6 +104,7 @@ def test_follower_takes_over_from_a_stopped_agent_at_its_next_poll(world):
     expect_only_uploader(world, follower)
 
 
+@pytest.mark.tier("ci")
 def test_one_of_two_followers_that_took_over_together_stands_by(world):
     leader, *followers = world.start_members(3)
     world.wait(10 * SECOND)
@@ -184,6 +186,7 @@ def test_write_at_any_moment_is_restorable_within_two_seconds(world):
         world.archive_write(2 * SECOND)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("tenths", [0, 3, 6, 9])
 def test_member_that_stops_right_after_auth_enable_waits_for_the_snapshot(world, monkeypatch, tenths):
     async def slow_snapshot(*args):
@@ -206,6 +209,7 @@ def test_member_that_stops_right_after_auth_enable_waits_for_the_snapshot(world,
     assert logs[0].count("uploaded a full snapshot") == 3
 
 
+@pytest.mark.tier("ci")
 def test_agent_refills_an_emptied_archive_after_30_seconds(world):
     process = world.start(supervised=False)
     world.archive_write()
@@ -249,6 +253,7 @@ def test_copy_is_refused_while_its_original_goes_on(world):
 # An idle cluster
 
 
+@pytest.mark.tier("ci")
 def test_idle_minute_costs_only_polls_and_heads(world):
     agents = world.start_members(2)
     world.archive_write()
@@ -274,6 +279,7 @@ def test_snapshot_and_test_restore_follow_an_idle_day(world):
     expect_only_uploader(world, process)
 
 
+@pytest.mark.tier("ci")
 def test_seed_is_reproducible_and_leaves_no_thread(tmp_path):
     def play():
         with Scenario(1, str(tmp_path)) as world:

@@ -12,6 +12,8 @@ from tests.sim.archive.ledger import MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
 from tests.sim.archive.split_steps import choose, sides, start_twin
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.fixture(params=range(1, 3))
 def world(request, tmp_path):

@@ -19,6 +19,7 @@ def is_replaced(run, machine, old_id):
     return is_whole(run.machines) and machine.volume.member_id != old_id
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("fault", "situation"),
     [
@@ -39,6 +40,7 @@ def test_fault_reaches_its_situation(fault, situation):
     assert any(map(reached, range(1, 20)))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("operations", [3, 7, 8, 9, 11])
 def test_repair_survives_a_power_cut(operations):
     run, _, victim, _ = whole_cluster()
@@ -51,6 +53,7 @@ def test_repair_survives_a_power_cut(operations):
     assert victim.starts > starts
 
 
+@pytest.mark.tier("ci")
 def test_damaged_members_never_found_a_cluster():
     run, *machines = whole_cluster()
     damage(machines[0])
@@ -61,6 +64,7 @@ def test_damaged_members_never_found_a_cluster():
     assert [machine.server for machine in machines] == [None] * 3
 
 
+@pytest.mark.tier("ci")
 def test_member_waits_for_room_and_is_replaced_only_once_a_day():
     run, _, victim, _ = whole_cluster()
     old_id = victim.volume.member_id
@@ -73,6 +77,7 @@ def test_member_waits_for_room_and_is_replaced_only_once_a_day():
     waits_because(run, victim, "within the last day")
 
 
+@pytest.mark.tier("ci")
 def test_volume_that_is_reverted_to_a_replaced_id_is_replaced_again():
     run, _, victim, _ = whole_cluster()
     snapshot, first_id = (victim.volume, files.image_of(victim.disk)), victim.volume.member_id
@@ -82,6 +87,7 @@ def test_volume_that_is_reverted_to_a_replaced_id_is_replaced_again():
     eventually(run, lambda: is_replaced(run, victim, first_id))
 
 
+@pytest.mark.tier("ci")
 def test_diverged_member_keeps_its_data_and_its_status_and_does_not_lead():
     run, leader, victim, _ = whole_cluster()
     flip(run, victim)
@@ -99,6 +105,7 @@ def test_diverged_member_keeps_its_data_and_its_status_and_does_not_lead():
     waits_because(run, victim, "Resolve diverged data")
 
 
+@pytest.mark.tier("ci")
 def test_running_members_are_compared_again_after_the_interval(monkeypatch):
     assert data_status.INTERVAL_NS == 24 * HOUR
     monkeypatch.setattr(data_status, "INTERVAL_NS", 30 * SECOND)
@@ -108,6 +115,7 @@ def test_running_members_are_compared_again_after_the_interval(monkeypatch):
     assert sum("compared the members' data" in line for line in run.lines) in (2, 3)
 
 
+@pytest.mark.tier("ci")
 def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
     run, leader, flipped, emptied = whole_cluster()
     flip(run, flipped)
@@ -123,6 +131,7 @@ def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
     eventually(run, lambda: emptied.activity() == "voting" and status_of(emptied) == "")
 
 
+@pytest.mark.tier("ci")
 def test_new_leader_reports_a_difference_that_has_outvoted_nobody():
     run, leader, follower = whole_cluster(2)
     flip(run, follower)
@@ -132,6 +141,7 @@ def test_new_leader_reports_a_difference_that_has_outvoted_nobody():
     eventually(run, lambda: ("data-differs", 0) in follower.server.autopilot.journal.warnings)
 
 
+@pytest.mark.tier("ci")
 def test_damaged_member_is_not_replaced_while_the_other_voters_differ():
     run, _, flipped, victim = whole_cluster()
     flip(run, flipped)
@@ -152,6 +162,7 @@ def test_waiting_member_starts_when_a_person_has_repaired_its_files():
     assert machine.starts == starts
 
 
+@pytest.mark.tier("ci")
 def test_member_with_data_starts_although_its_membership_file_is_zeroed():
     run, _, machine, _ = whole_cluster()
     machine.kill()

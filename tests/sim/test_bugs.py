@@ -62,6 +62,7 @@ def failed_parts(node):
     return {name for name, count in node.loop.supervisor.counts.items() if count}
 
 
+@pytest.mark.tier("ci")
 def test_every_entry_into_autopilot_is_supervised(monkeypatch):
     parts, inside, outside = [], set(), set()
 
@@ -101,6 +102,7 @@ def test_simulator_fails_if_a_member_survives_a_bug_that_was_not_planted(plant):
         cluster.run(3)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize(
     ("owner", "name", "part"),
@@ -122,6 +124,7 @@ def test_bug_fails_only_its_part_which_works_again_later(plant, owner, name, par
     assert cluster.server.autopilot.limits_part.running
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("owner", "name"),
     [(Growth, "_decide"), (Comparer, "after_round"), (CreateGate, "accept"), (CreateGate, "_refusal")],
@@ -144,6 +147,7 @@ def test_removal_is_answered_although_disarming_has_a_bug(plant):
     assert failed_parts(cluster.leader) == {"autopilot"}
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("buggy", ["leader", "new member"])
 def test_new_member_serves_only_after_the_bug_has_let_it_be_compared(plant, buggy):
     run, leader, emptied, _ = whole_cluster()
@@ -159,6 +163,7 @@ def test_new_member_serves_only_after_the_bug_has_let_it_be_compared(plant, bugg
     eventually(run, lambda: (status_of(emptied), emptied.activity()) == ("", "voting"))
 
 
+@pytest.mark.tier("ci")
 def test_bug_does_not_make_the_leader_forget_a_difference_and_promote_on_request():
     run, leader, flipped, emptied = whole_cluster()
     flip(run, flipped)
@@ -172,6 +177,7 @@ def test_bug_does_not_make_the_leader_forget_a_difference_and_promote_on_request
     assert set(refusals) == {LEARNER_NOT_READY}
 
 
+@pytest.mark.tier("ci")
 def test_outvoted_member_stops_serving_although_its_agent_fails(plant):
     run, _, victim, _ = whole_cluster()
     plant(Agent, "respond", lambda agent, poll: poll.verdict.outvoted or agent.status.kind)
@@ -182,6 +188,7 @@ def test_outvoted_member_stops_serving_although_its_agent_fails(plant):
     assert victim.server.state.doubts_data()
 
 
+@pytest.mark.tier("ci")
 def test_outvoted_member_exits_if_it_cannot_stop_serving(plant):
     run, _, victim, _ = whole_cluster()
     plant(DataStatus, "accept", lambda _, verdict: verdict.outvoted)
@@ -190,6 +197,7 @@ def test_outvoted_member_exits_if_it_cannot_stop_serving(plant):
         sleep(run, 30)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("owner", "name"), [(Comparer, "after_round"), (Admission, "_change")])
 def test_damaged_member_is_replaced_only_after_the_bug(plant, owner, name):
     run, leader, victim, _ = whole_cluster()

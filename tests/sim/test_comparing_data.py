@@ -13,6 +13,8 @@ from quorate.sim.wires import End
 from tests.sim.volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
 from tests.support.tamper import tamper
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.fixture
 def asked(monkeypatch):

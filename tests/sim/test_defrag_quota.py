@@ -11,6 +11,8 @@ from quorate.server.core import Server
 from quorate.sim.clients import Client
 from tests.sim.cluster import VALUE, Cluster, slow_down_copies
 
+pytestmark = pytest.mark.tier("ci")
+
 QUOTA = 1_000_000
 LARGE = pb.PutRequest(key=b"large", value=b"v" * 300_000)
 

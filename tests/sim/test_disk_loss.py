@@ -25,11 +25,13 @@ def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
     return run
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", [*range(1, 7), 10, 100636, 102171])
 def test_random_faults_violate_no_invariant(seed: int) -> None:
     make_run(LossPlan(seed)).run()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("fault", "first_seed", "situation"),
     [
@@ -45,6 +47,7 @@ def test_fault_reaches_its_situation(fault: str, first_seed: int, situation: str
     assert any(finished_run(seed, 3, [fault]).reached[situation] for seed in range(first_seed, 90, 3))
 
 
+@pytest.mark.tier("ci")
 def test_seed_is_deterministic_regardless_of_pythonhashseed() -> None:
     command = [sys.executable, "-m", "quorate.sim", "--scenario", "disk-loss", "--seed", "2"]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
@@ -69,6 +72,7 @@ def test_learner_that_restarts_before_its_first_entry_learns_of_its_removal() ->
     assert joiner.left
 
 
+@pytest.mark.tier("ci")
 def test_leftover_force_flag_is_ignored_after_an_interrupted_first_start(monkeypatch: pytest.MonkeyPatch) -> None:
     run = finished_run(1, 3, [])
     joiner = run.machines[0]

@@ -78,6 +78,7 @@ def write_outage_ns(world: World, lost: list[Node], fault: str) -> int:
     raise AssertionError("no writes for 10 s")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", ["kill", "pause", "cut"])
 @pytest.mark.parametrize("seed", range(1, 7))
 def test_writes_resume_within_two_election_timeouts(seed: int, fault: str) -> None:
@@ -88,6 +89,7 @@ def test_writes_resume_within_two_election_timeouts(seed: int, fault: str) -> No
     assert write_outage_ns(world, lost, fault) < 2 * ELECTION_NS
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", ["kill", "pause", "cut"])
 def test_losing_two_of_four_followers_does_not_delay_writes(fault: str) -> None:
     world = start(6, connections=False)
@@ -110,6 +112,7 @@ def pass_time(world: World, time_ns: int) -> None:
     world.clock.run_until(world.clock.now_ns + time_ns)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("members", "followers_lost"), [(3, 0), (5, 0), (5, 1)])
 def test_writes_resume_within_a_quarter_second_after_the_leader_is_killed(members: int, followers_lost: int) -> None:
     world = start(1, members)
@@ -122,6 +125,7 @@ def test_writes_resume_within_a_quarter_second_after_the_leader_is_killed(member
         assert terms_of(world) == {term + 1}
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("members", [3, 5, 7])
 def test_member_with_a_longer_election_timeout_does_not_succeed_a_killed_leader(
     members: int, monkeypatch: pytest.MonkeyPatch
@@ -159,6 +163,7 @@ def test_election_waits_for_the_timeout_if_the_leader_is_silent_or_pre_vote_is_o
     assert write_outage_ns(world, [leader_of(world)], fault) > 0.8 * ELECTION_NS
 
 
+@pytest.mark.tier("ci")
 def test_connection_resets_cause_no_election() -> None:
     world = start(1, 3)
     leader, terms = leader_of(world), terms_of(world)
@@ -168,6 +173,7 @@ def test_connection_resets_cause_no_election() -> None:
     assert terms_of(world) == terms
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("members", [3, 5])
 def test_refused_minority_does_not_disturb_the_leader(members: int) -> None:
     world = start(1, members)
@@ -183,6 +189,7 @@ def test_refused_minority_does_not_disturb_the_leader(members: int) -> None:
     assert {node.member()[0].raft.leader for node in minority} == {leader.member_id}
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("members", [3, 5])
 @pytest.mark.parametrize("transfer", [False, True])
 def test_lease_lasts_for_its_ttl_when_the_refusing_old_leader_renews_it(members: int, transfer: bool) -> None:

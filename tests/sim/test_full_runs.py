@@ -18,6 +18,7 @@ from quorate.sim.run import Run
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", [2, 3, 5, 6, 7])
 def test_simulation_with_random_faults_violates_no_invariant(seed: int) -> None:
     world = Run(Runner(0, [], []).plan(seed))
@@ -26,6 +27,7 @@ def test_simulation_with_random_faults_violates_no_invariant(seed: int) -> None:
     assert world.observer.leaders
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
 def test_ordinary_users_write_and_are_refused_while_roles_change(tokens: str) -> None:
     plan = Plan(1, 3)
@@ -40,6 +42,7 @@ def test_ordinary_users_write_and_are_refused_while_roles_change(tokens: str) ->
         assert counts[name] > 0, name
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_bursts_wait_for_admission_and_are_admitted_fairly_and_in_order(seed: int) -> None:
     world = Run(Runner(0, [], [], scenario="floods").plan(seed))
@@ -64,6 +67,7 @@ def test_each_process_runs_with_its_own_thresholds() -> None:
     assert all(getattr(thresholds(), name) == getattr(Thresholds(), name) for name in names)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", NEMESES)
 def test_simulation_passes_with_each_single_fault_type(fault: str) -> None:
     plan = Plan(1, 3, 4 * SECOND)
@@ -73,6 +77,7 @@ def test_simulation_passes_with_each_single_fault_type(fault: str) -> None:
     assert world.nemesis.counts[fault] > 0
 
 
+@pytest.mark.tier("ci")
 def test_simulation_is_deterministic_regardless_of_pythonhashseed() -> None:
     # Changing PYTHONHASHSEED reveals any dependence on string hashes or on the iteration order of sets.
     code = (
@@ -91,6 +96,7 @@ def test_simulation_is_deterministic_regardless_of_pythonhashseed() -> None:
     assert "trace" in summaries[0]
 
 
+@pytest.mark.tier("ci")
 def test_simulator_command_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "3", "--members", "3"]) == 0
     printed = capsys.readouterr().out

@@ -22,6 +22,7 @@ def plan_with_outage(seconds):
     return plan
 
 
+@pytest.mark.tier("release")
 def test_shipped_settings_fail_no_request():
     verdicts = [judge(seed) for seed in range(1, 9)]
     assert [each.harm for each in verdicts] == [""] * 8
@@ -44,6 +45,7 @@ def test_failures_are_excused_from_the_outage_until_shortly_after_the_plain_run_
     assert harmed([before, *during, after, hanging], excused) == [before, after, hanging]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("link", "disk"), [(1_000_000, 0), (0, 2_000_000)])
 def test_link_or_disk_sets_the_pace(link, disk):
     plan = HarmPlan(1, 3)

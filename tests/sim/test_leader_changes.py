@@ -88,6 +88,7 @@ class Cluster:
         self.pass_ms(1_000)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("event", "limit_ms"), [("move", 100), ("stop", 100), ("kill", 300), ("hang", 2_500), ("remove", 2_500)]
 )
@@ -156,6 +157,7 @@ def test_proposal_to_a_leader_without_marks_is_never_repeated():
     assert follower.member()[0].stats.proposals_repeated_total == 0
 
 
+@pytest.mark.tier("ci")
 def test_proposal_that_the_next_leader_commits_is_not_repeated():
     cluster = Cluster(connections=False)
     cluster.cut(cluster.follower, outward=False)
@@ -381,6 +383,7 @@ def test_renewals_take_another_route_while_the_stream_is_silent():
     assert max(waits_ms[1:]) < 50
 
 
+@pytest.mark.tier("ci")
 def test_random_leader_changes_repeat_proposals_and_pass_all_checks():
     outcomes = [Runner(0, [], [], scenario="leader-changes")(seed) for seed in (1, 2, 3)]
     assert [outcome.text for outcome in outcomes if outcome.failed] == []

@@ -23,6 +23,7 @@ def overfilled(seed=1):
     return cluster
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(6))
 def test_nospace_ends_without_one_member_and_again_after_its_return(monkeypatch, seed):
     slow_down_copies(monkeypatch, 1)
@@ -39,6 +40,7 @@ def test_nospace_ends_without_one_member_and_again_after_its_return(monkeypatch,
     assert all(cluster.call(PUT, node).error is None for node in nodes)
 
 
+@pytest.mark.tier("ci")
 def test_nospace_ends_if_a_member_dies_during_its_defragmentation(monkeypatch):
     slow_down_copies(monkeypatch, 1)
     cluster = overfilled()
@@ -51,6 +53,7 @@ def test_nospace_ends_if_a_member_dies_during_its_defragmentation(monkeypatch):
     assert cluster.put("key").error is None
 
 
+@pytest.mark.tier("ci")
 def test_members_with_room_are_not_defragmented_while_another_is_down():
     cluster = Cluster()
     cluster.followers[0].kill()
@@ -68,6 +71,7 @@ def test_alarm_of_a_member_that_only_misses_polls_stays():
     assert cluster.actions("disarm") == []
 
 
+@pytest.mark.tier("ci")
 def test_corrupt_alarm_of_a_member_that_is_down_still_prevents_defragmentation():
     cluster = overfilled()
     cluster.followers[0].kill()

@@ -13,6 +13,8 @@ from tests.sim.cluster import VALUE, Cluster
 from tests.sim.fault_free import leader_of
 from tests.sim.leak import leaked, limit_growth, refused
 
+pytestmark = pytest.mark.tier("ci")
+
 SMALL = VALUE[:3900]
 NEW = pb.PutRequest(key=b"/leak/new")
 

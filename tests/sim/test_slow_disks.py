@@ -49,6 +49,7 @@ def successor_of(world, old):
     return next((node for node in world.nodes.values() if node is not old and node.server.raft.term_begun), None)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("check", DISK_CHECKS)
 def test_slow_disks_cause_an_election_only_if_the_leader_has_failed(check):
     world = cluster()
@@ -100,6 +101,7 @@ def test_a_lease_lasts_as_long_as_a_cut_off_leader_with_slow_fsyncs_has_promised
     assert not new.server.lessor.exists(LEASE)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fsync_ms", [200, 1100, 2500])
 def test_leases_are_renewed_and_expire_during_continuous_slow_fsyncs(fsync_ms):
     world = cluster()

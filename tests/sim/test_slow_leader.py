@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto import rpc_pb2 as pb
 from quorate.sim.node import Node
@@ -21,6 +23,7 @@ def write(cluster: Cluster, seconds: int, slow: list[Node] | None = None) -> Non
         cluster.run(0.5)
 
 
+@pytest.mark.tier("ci")
 def test_leader_with_a_slow_disk_hands_over_to_a_member_with_autopilot() -> None:
     cluster = Cluster()
     plain, target = sorted(cluster.followers, key=lambda node: node.member_id)
@@ -33,12 +36,14 @@ def test_leader_with_a_slow_disk_hands_over_to_a_member_with_autopilot() -> None
     assert any("slow-disk" in line and "WAL fsyncs took 100" in line for line in cluster.world.lines)
 
 
+@pytest.mark.tier("ci")
 def test_leader_stays_if_all_disks_are_slow() -> None:
     cluster = Cluster()
     write(cluster, 20, list(cluster.world.nodes.values()))
     assert len(cluster.world.observer.leaders) == 1
 
 
+@pytest.mark.tier("ci")
 def test_next_leader_keeps_the_rate_limit() -> None:
     cluster = Cluster()
     write(cluster, 35)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.sim.plan import WRITE_PART_KEYS
 from tests.sim.writes import WriteCounter, put, three_members
+
+pytestmark = pytest.mark.tier("ci")
 
 
 def test_follower_shuts_down_under_continuous_write_load() -> None:

@@ -39,6 +39,7 @@ def write(run, twin):
     eventually(run, lambda: key in run.ledger.acknowledged)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("cause", ["write", "recover", "nothing"])
 def test_later_name_keeps_serving_after_a_restart_only_with_data_of_its_own(cause):
     run, first, second = stopped_twins()
@@ -94,6 +95,7 @@ def test_twin_serves_no_client_before_a_slow_response():
     eventually(run, lambda: second.yielded)
 
 
+@pytest.mark.tier("ci")
 def test_peer_that_hangs_delays_the_start_by_a_second_and_is_then_asked_once_a_minute(monkeypatch):
     run, first, second = restart_beside_a_paused_twin()
     run.wait(SECOND * 3 // 4, second.serves)

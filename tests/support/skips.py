@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 
+from tests.support import tiers
+
 # The skips that are allowed. Each entry holds a prefix of the test's node ID and a substring of the skip reason.
 ALLOWED = [
-    ("tests/", "QUORATE_SLOW=1 (make slow) runs it"),
+    ("tests/", tiers.SKIP_REASON),
     # Some tests cannot run against the compiled build. `make test` runs them against the Python source instead, so they
-    # must not be marked `long`.
+    # must have no `tier` marker.
     ("tests/", "which compiled classes do not permit"),
     # Upstream etcd cannot stream in both directions over HTTP/1.1, so this test runs only against Quorate.
     ("tests/compat/gateway/test_streams.py", "upstream streams in both directions only over HTTP/2"),

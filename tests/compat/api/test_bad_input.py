@@ -14,7 +14,7 @@ from tests.compat.api.rawclient import Response, prefixed, raw, request
 from tests.compat.members import running_single
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 GOOD = prefixed(pb.RangeRequest(key=b"k").SerializeToString())
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -16,7 +16,7 @@ from tests.compat.api.client import Client, masked
 from tests.compat.members import running_single
 from tests.support.oracle import Member, running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 KV, AUTH, LEASE, CLUSTER = [f"/etcdserverpb.{name}/" for name in ("KV", "Auth", "Lease", "Cluster")]
 KINDS = ["3.7", "quorate"]
@@ -138,6 +138,7 @@ def test_range_stream_responses_match_upstream() -> None:
         assert quorate[name] == line, name
 
 
+@pytest.mark.tier("release")
 def test_range_stream_splits_messages_as_upstream_does() -> None:
     """Uses random value sizes, and sizes near the thresholds at which the number of keys per message changes."""
     rng = random.Random(7)

@@ -16,7 +16,7 @@ from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 FLAGS = ["--bcrypt-cost=4"]
 

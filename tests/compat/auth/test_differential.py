@@ -23,7 +23,7 @@ from tests.compat.members import running_single
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 OPERATIONS = int(os.environ.get("QUORATE_AUTH_OPERATIONS", "1500"))
 SEED = int(os.environ.get("QUORATE_SEED", "1"))

@@ -12,7 +12,7 @@ from tests.compat.auth.users import Client, set_up, view, write_as_users
 from tests.compat.members import SingleMember
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 
 from quorate.base.gosort import go_sorted
 
-pytestmark = [pytest.mark.oracle, pytest.mark.long, pytest.mark.skipif(not shutil.which("go"), reason="needs Go")]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.skipif(not shutil.which("go"), reason="needs Go")]
 
 
 def worst_case(rng: random.Random, length: int) -> list[int]:

@@ -9,7 +9,7 @@ import pytest
 from tests.compat.members import running_single
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 ROOT, USER = "--user=root:pw", "--user=alice:secret"
 SCRIPT: list[tuple[list[str], str | None]] = [

@@ -121,7 +121,7 @@ def send_secrets(member: Member) -> list[str]:
     return [*PASSWORDS, *client.tokens, *invalid_tokens, VALUE.decode()]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
 def test_nothing_secret_is_logged(tmp_path, tokens):
     private, public = key_pair(tmp_path)
@@ -155,7 +155,7 @@ def modes(folder: str) -> dict[str, str]:
     return found
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("mask", [0o000, 0o027])
 def test_data_directory_permissions_match_upstream(mask):
     """The test also compares the warning that each server logs if other users can access the data directory."""

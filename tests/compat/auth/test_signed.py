@@ -12,7 +12,7 @@ from tests.compat.auth.users import Client, set_up
 from tests.compat.members import SingleMember, running_single
 from tests.support.tokens import Loop, keys_of, option
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 OLD_AUTH_REVISION = "etcdserver: revision of auth store is old"
 

@@ -19,7 +19,7 @@ from tests.compat.differential.runner import KV, MAINTENANCE, Runner
 from tests.compat.differential.steps import Step, steps
 from tests.support.oracle import running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 EXAMPLES = int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "25"))
 LONGEST = 60 if EXAMPLES < 50 else 250
@@ -43,6 +43,7 @@ def compare_current_hashes(runner: Runner) -> None:
     runner.call(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=revision), pb.HashKVRequest())
 
 
+@pytest.mark.tier("release")
 @given(st.lists(steps, min_size=LONGEST // 2, max_size=LONGEST))
 @settings(
     max_examples=EXAMPLES,

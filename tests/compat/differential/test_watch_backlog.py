@@ -25,7 +25,7 @@ from tests.compat.members import running_single
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 PREFIX = b"job/"
 LARGE_REVISION_MB = 80
@@ -77,6 +77,7 @@ def test_client_that_resumes_after_every_response_misses_no_event() -> None:
     quorate.check(upstream.events)
 
 
+@pytest.mark.tier("release")
 def test_watcher_that_pauses_reading_gets_no_message_above_default_grpc_limit() -> None:
     def scenario(member: Member, writer: Connection) -> Received:
         with Connection(member.endpoint, DEFAULT_MESSAGE_LIMIT) as connection:
@@ -89,6 +90,7 @@ def test_watcher_that_pauses_reading_gets_no_message_above_default_grpc_limit() 
     quorate.check(upstream.events)
 
 
+@pytest.mark.tier("release")
 def test_watch_of_past_revisions_gets_no_message_above_default_grpc_limit() -> None:
     """Quorate keeps each message, including its previous values (`prev_kv`), within gRPC's default size limit.
 
@@ -104,6 +106,7 @@ def test_watch_of_past_revisions_gets_no_message_above_default_grpc_limit() -> N
     quorate.check(upstream.events)
 
 
+@pytest.mark.tier("release")
 def test_get_is_answered_while_watch_is_receiving_fragments_of_large_revision() -> None:
     def read_with_gets(connection: Connection, revision: int) -> Received:
         received = Received()
@@ -130,6 +133,7 @@ def test_get_is_answered_while_watch_is_receiving_fragments_of_large_revision() 
         quorate[name].check(expected.events, name)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("backlog", ["many revisions", "one large revision"])
 def test_cancel_and_create_are_handled_while_the_stream_has_a_backlog(backlog: str) -> None:
     old_id, new_id = 1, 2

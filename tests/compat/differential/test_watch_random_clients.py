@@ -31,7 +31,7 @@ from tests.compat.differential.watch_clients import (
 )
 from tests.compat.members import running_single
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 SEED_COUNT = max(2, int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "0")) // 50)
 FIRST_SEED = int(os.environ.get("QUORATE_SEED", "1"))

@@ -11,7 +11,7 @@ from tests.compat.etcd.commands import failure, run
 from tests.support.oracle import Member, quorate_command, running, upstream_release
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 REFUSED = [
     ["--v2-deprecation=not-yet"],

@@ -52,7 +52,7 @@ REFUSED = [
 ]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("words", REFUSED, ids=" ".join)
 def test_invalid_flags_fail_as_in_upstream(words: list[str], tmp_path: Path) -> None:
     quorate = failure(run(quorate_command(), words, tmp_path))
@@ -70,7 +70,7 @@ ENVIRONMENTS = [
 ]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("env", "words"), ENVIRONMENTS)
 def test_invalid_environment_variables_fail_as_in_upstream(
     env: dict[str, str], words: list[str], tmp_path: Path
@@ -79,7 +79,7 @@ def test_invalid_environment_variables_fail_as_in_upstream(
     assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path, env))
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_flag_validation_added_in_3_6_has_upstream_messages(tmp_path: Path) -> None:
     cases = [
         (["word"], '"word" is not a valid flag'),
@@ -162,7 +162,7 @@ def test_help_prints_usage_to_stderr_and_flags_to_stdout(tmp_path: Path) -> None
     assert "\nMember:\n  --name 'default'\n" in done.stdout
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_help_lists_same_subcommands_as_upstream(tmp_path: Path) -> None:
     quorate, upstream = (
         run(command, ["--help"], tmp_path).stderr for command in (quorate_command(), [upstream_binary("etcd")])

@@ -104,7 +104,7 @@ def test_config_file_with_wrong_structure_is_rejected(tmp_path: Path) -> None:
             read_config_file(write(tmp_path, text))
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     "text",
     [

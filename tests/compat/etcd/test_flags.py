@@ -30,7 +30,7 @@ DEFAULTS_NOT_IN_HELP = {
 }  # fmt: skip
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_every_upstream_flag_exists_with_same_default() -> None:
     text = subprocess.run([upstream_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
     entries = list(re.finditer(r"^  --([a-z0-9-]+)(?: +'?([^'\n]*)'?)?$", text, re.M))
@@ -85,7 +85,7 @@ def test_environment_variable_name_is_derived_from_flag_name() -> None:
     assert variable_of("initial-advertise-peer-urls") == "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_help_equals_upstream_plus_section_of_quorate_flags() -> None:
     for name in re.findall(r"^  --([a-z0-9-]+)", etcd_help.FLAGS, re.MULTILINE):
         assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name

@@ -112,6 +112,7 @@ def test_integers_are_parsed_in_every_base(value: int) -> None:
         assert PARSERS["int"](text) == value
 
 
+@pytest.mark.tier("release")
 @given(st.text(max_size=12))
 def test_arbitrary_flag_value_parses_or_raises_flag_value_error(text: str) -> None:
     for definition in DEFINITIONS:

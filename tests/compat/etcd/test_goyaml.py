@@ -76,7 +76,7 @@ def quorate_error(folder: Path) -> str:
     return "invalid YAML" if error.startswith("error converting YAML to JSON: yaml:") else error
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("text", SCALARS)
 def test_scalar_reads_as_in_upstream(text: str, tmp_path: Path) -> None:
     # The huge heartbeat interval makes every election timeout invalid. Upstream's error message then shows which number
@@ -103,7 +103,7 @@ def value_of(text: str) -> bool | int | float | str:
     return document["key"].value
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("content", [*DOCUMENTS, "auto-compaction-mode: é\r\n".encode("utf-16"), b"name: \xe9\n"])
 def test_document_reads_as_in_upstream(content: str | bytes, tmp_path: Path) -> None:
     assert upstream_error(tmp_path, content) == quorate_error(tmp_path)

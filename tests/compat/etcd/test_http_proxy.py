@@ -90,7 +90,7 @@ def test_protocol_selects_proxy_environment_variable_and_default_proxy_port() ->
     assert proxy_for("http", "a", 1, {"HTTP_PROXY": "http://p:port"}) is None
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("endpoints", "variables", "proxied"),
     [
@@ -164,7 +164,7 @@ def test_data_received_together_with_proxy_connect_response_is_not_lost() -> Non
             assert tunnel.recv(100) == b"settings"
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("scheme", "proxy_scheme", "methods"),
     [("http", "http", {"GET", "POST"}), ("https", "http", {"CONNECT"}), ("http", "socks5", {"SOCKS5"})],
@@ -202,7 +202,7 @@ def test_mixed_cluster_works_when_peers_are_reachable_only_through_the_proxy(
             assert any(each.target == f"{urls[0]}/members" for each in proxies[1].seen)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_tls_connection_works_through_proxy_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
     member, port = Member("quorate"), free_port()
     member.flags = ["--auto-tls", f"--listen-client-urls={member.url},https://127.0.0.1:{port}"]
@@ -224,7 +224,7 @@ def test_tls_connection_works_through_proxy_tunnel(monkeypatch: pytest.MonkeyPat
         assert set(proxy.seen) == {Seen("CONNECT", f"member.test:{port}", "")}
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_grpc_proxy_uses_http_proxy_for_grpc_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
     endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
     command = [*quorate_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]

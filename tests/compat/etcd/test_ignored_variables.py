@@ -10,7 +10,7 @@ import pytest
 from quorate.cli.etcd.command import IGNORED_VARIABLE, LOADED
 from tests.support.oracle import environment, quorate_command, run
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def test_ignored_variables_are_named_without_their_values(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from tests.support.oracle import (
 from tests.support.rpc import Client
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 VARYING_FIELDS = ("ts", "start time", "time spent", "took", "caller", "remote")
 

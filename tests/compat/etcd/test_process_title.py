@@ -30,9 +30,9 @@ class InstalledMember(Member):
         return [program, *(word for word in super().command_line() if word.startswith("--"))]
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.tier("ci"))])
 def test_only_the_member_is_found_and_its_arguments_and_environment_are_readable(kind: str, tmp_path: Path) -> None:
     with closing(InstalledMember(kind)) as member:
         member.launcher = ["env"]  # not the fork server

@@ -20,7 +20,7 @@ from tests.compat.etcd.commands import lines
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running, upstream_binary
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 UPSTREAM_FLAGS = [flag for flag in FLAGS.values() if flag.section != OWN and flag.name not in REMOVED]
 
@@ -42,6 +42,7 @@ def assert_same_settings(member: Member) -> None:
     assert {name: quorate[name] for name in names} == {name: upstream[name] for name in names}
 
 
+@pytest.mark.tier("release")
 def test_last_value_of_every_server_flag_replaces_another() -> None:
     """Most settings are logged. The first value of many others, such as a missing file, would prevent the start."""
     first = {

@@ -50,7 +50,7 @@ def test_closed_standard_streams_are_reopened_as_dev_null() -> None:
     assert shell("<&- >&- 2>&-", "-c", CLOSED).returncode == 0
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_member_ignores_sigusr1_sigusr2_and_sigalrm() -> None:
     member = Member("quorate")

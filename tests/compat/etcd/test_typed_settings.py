@@ -170,7 +170,7 @@ def test_invalid_value_of_removed_setting_does_not_fail_startup(start: Start, te
     assert any("its value is unusable" in warning for warning in start.warnings)
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_removed_settings_are_those_that_upstream_lacks(tmp_path: Path) -> None:
     env = {variable_of(flag.name): "0" for flag in definitions() if flag.name not in ("config-file", "version")}
     # Upstream logs the unknown variables and then exits, because "0" is not a valid URL.

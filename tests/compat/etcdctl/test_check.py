@@ -1,6 +1,6 @@
 """`etcdctl check perf` and `check datascale` print the same messages and results as upstream.
 
-The full-length checks run only with `make slow`.
+The full-length checks run only before a release.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.compat.etcdctl.comparison import ClientComparison, Command
 from tests.compat.etcdctl.perf_verdict import check_verdict
 from tests.support.oracle import LONG_TIMEOUT_FLAGS
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.mark.parametrize("name", ["perf", "datascale"])
@@ -25,7 +25,7 @@ def test_check_refuses_prefix_that_already_has_keys(clients: ClientComparison, n
     clients.run("check", name, "--endpoints=", "--prefix=p/", endpoint=False)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", ["perf", "datascale"])
 def test_check_output_matches_upstream(clients: ClientComparison, name: str) -> None:
     words = [*LONG_TIMEOUT_FLAGS, "check", name, "--auto-compact", "--auto-defrag", "--prefix=c/"]

@@ -14,6 +14,8 @@ from quorate.cli.framework.program import ExitError
 from tests.compat.etcdctl.perf_verdict import check_verdict
 from tests.sim.archive.loop import VirtualLoop
 
+pytestmark = pytest.mark.tier("release")
+
 
 @pytest.mark.parametrize(
     ("latencies_s", "expected"),

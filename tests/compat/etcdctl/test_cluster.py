@@ -11,10 +11,11 @@ import pytest
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import upstream_binary
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 MODES = ("simple", "json", "fields", "table")
 
 
+@pytest.mark.tier("release")
 def test_lease_commands_match_upstream(clients: ClientComparison) -> None:
     for mode in MODES:
         clients.run("lease", "grant", "1000", "-w", mode)
@@ -147,6 +148,7 @@ def test_move_leader_errors_match_upstream(clients: ClientComparison) -> None:
     clients.run("move-leader", "1234")
 
 
+@pytest.mark.tier("release")
 def test_user_and_role_commands_match_upstream(clients: ClientComparison) -> None:
     for mode in MODES:
         out = ["-w", mode]
@@ -213,6 +215,7 @@ def test_invalid_utf8_in_a_name_or_password_gets_upstreams_error(clients, comman
     assert (found.code, found.stderr.splitlines()) == (expected.code, expected.stderr.splitlines()[-1:])
 
 
+@pytest.mark.tier("release")
 def test_commands_with_auth_enabled_match_upstream(clients: ClientComparison) -> None:
     clients.run("auth", "enable", code=1)
     clients.run("user", "add", "root:pw", code=0)

@@ -16,7 +16,7 @@ from tests.support.oracle import environment, upstream_release
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 COMMANDS = (
     "", "get", "put", "del", "watch", "compaction", "lease", "lease grant", "lease keep-alive", "endpoint",
@@ -168,6 +168,7 @@ def test_watch_without_a_command_does_not_import_subprocess() -> None:
     assert subprocess.check_output([sys.executable, "-c", program], env=environment(), text=True) == "False\n"
 
 
+@pytest.mark.tier("release")
 def test_downgrade_commands_match_upstream(clients: ClientComparison) -> None:
     def is_at(setup: Setup, version: str) -> bool:
         return f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version")

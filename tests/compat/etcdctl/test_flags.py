@@ -17,7 +17,7 @@ from tests.support.fakes.dns_server import DnsServer
 from tests.support.tls_members import TlsMember
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 SHORT_TIMEOUT = "--command-timeout=600ms"
 
 
@@ -99,6 +99,7 @@ def test_ca_file_without_certificates_is_rejected(tls: TlsServers) -> None:
         assert (done.code, done.stderr[:7]) == (128, "Error: ")
 
 
+@pytest.mark.tier("release")
 def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
     """Deployment scripts run `etcdctl --ca-file --cert-file --key-file --endpoints https://... cluster-health`."""
     files = {name: tls.files[name] for name in ("ca", "cert", "key")}
@@ -121,6 +122,7 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
         )
 
 
+@pytest.mark.tier("release")
 def test_endpoints_are_discovered_from_srv_records(clients: ClientComparison) -> None:
     """Upstream's etcdctl cannot use the fake DNS server, so only a failed lookup is compared with it."""
     clients.run("put", "k", "v", code=0)
@@ -158,7 +160,7 @@ def test_endpoints_are_discovered_from_srv_records(clients: ClientComparison) ->
     clients.run("get", "k", "--discovery-srv=nowhere.invalid", endpoint=False, code=1)
 
 
-@pytest.mark.slow  # This test is slow, because grpc-go waits at least 10 s between keepalive pings.
+@pytest.mark.tier("release")  # This test is slow, because grpc-go waits at least 10 s between keepalive pings.
 def test_watch_fails_over_from_unresponsive_server(clients: ClientComparison) -> None:
     """If the server does not answer a keepalive ping in time, the watch moves to the next endpoint."""
     other = clients.quorate

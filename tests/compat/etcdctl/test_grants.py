@@ -24,7 +24,7 @@ from tests.support.doctor import doctor
 from tests.support.oracle import Member, environment, upstream_binary
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 READ, WRITE, READWRITE = range(3)
 ROOT = "--user=root:toor"

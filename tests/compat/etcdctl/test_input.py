@@ -14,7 +14,7 @@ from quorate.cli.framework.program import Context, ExitError
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import QUORATE_ETCDCTL, environment
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 SPACES = " \t\v\f\r\x1c\x1f\x85\xa0\u1680\u2003\u200b\u2028\u202f\u3000\ufeff"
 

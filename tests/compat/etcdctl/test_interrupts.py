@@ -17,7 +17,7 @@ from tests.compat.members import running_single
 from tests.e2e.client.interrupts import SignalInjector
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture
@@ -30,6 +30,7 @@ def handlers() -> Iterator[None]:
         signal.signal(number, handler)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.usefixtures("handlers")
 def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]) -> None:
     """If interrupted before it holds the lock, `etcdctl lock` fails with "context canceled".

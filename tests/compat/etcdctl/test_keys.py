@@ -12,7 +12,7 @@ from quorate.client import BlockingClient
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_path, running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 
 
@@ -42,6 +42,7 @@ def test_put_get_and_del_match_upstream_in_every_output_format(clients: ClientCo
             clients.run(*args, out)
 
 
+@pytest.mark.tier("release")
 def test_put_arguments_and_size_limits_match_upstream(clients: ClientComparison) -> None:
     clients.run("put", "k", stdin="from stdin\n", code=0)
     clients.run("get", "k")
@@ -69,6 +70,7 @@ def fill(client: BlockingClient) -> None:
         client.put(key, f"value {number}")
 
 
+@pytest.mark.tier("release")
 def test_get_flags_match_upstream(clients: ClientComparison) -> None:
     clients.prepare(fill)
     revision = clients.revision()
@@ -120,6 +122,7 @@ def test_get_filters_by_create_and_mod_revision(clients: ClientComparison) -> No
     assert (bad.code, bad.stderr) == (4, "Error: getMinModRev(=9) > getMaxModRev(=1)\n")
 
 
+@pytest.mark.tier("release")
 def test_del_flags_match_upstream(clients: ClientComparison) -> None:
     clients.prepare(fill)
     for args in (["a", "a2"], ["b", "--prefix", "--prev-kv"], [], ["a", "b", "c"], ["a", "b", "--prefix"]):
@@ -158,6 +161,7 @@ def test_txn_input_is_parsed_as_upstream_does(clients: ClientComparison, text: s
     clients.run("txn", "-w", "json", stdin=text)
 
 
+@pytest.mark.tier("release")
 def test_txn_compares_a_lease_by_its_hexadecimal_id() -> None:
     """Upstream's etcdctl panics on every lease comparison."""
     with running("upstream") as member:

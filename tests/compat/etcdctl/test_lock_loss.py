@@ -22,7 +22,7 @@ from tests.support.cluster import cluster
 from tests.support.oracle import Member
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 Start = Callable[..., Job]
 LONG_TTL = "--ttl=3600"  # no renewal is due during a test, so only the watch can report a loss
@@ -158,6 +158,7 @@ def test_restart_compaction_and_invalid_token_are_no_loss_and_hide_no_loss(start
         assert (kept.code, "Lost" in kept.stderr) == (0, False)
 
 
+@pytest.mark.tier("release")
 def test_release_outlasts_an_outage_unless_it_is_interrupted(start: Start, tmp_path: Path) -> None:
     with running_single("upstream") as member:
         jobs = [start(member, "lock", name, LONG_TTL, *script("echo; work", tmp_path)) for name in "ab"]
@@ -190,7 +191,7 @@ def test_release_fails_over_and_a_lost_response_is_no_loss(member: Member, monke
         assert not entry.leave(LIMIT_S)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_holder_fails_over_from_a_leader_that_hangs(start: Start) -> None:
     """The TTL is shorter than the time in which keepalive pings would detect the silence."""
     with cluster(["upstream"] * 3) as members:

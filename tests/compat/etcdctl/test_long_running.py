@@ -18,7 +18,7 @@ from tests.compat.etcdctl.comparison import (
 from tests.compat.members import SingleMember, restart_with_open_streams
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(autouse=True)
@@ -72,6 +72,7 @@ def test_lock_and_watch_report_failed_child_command_as_upstream_does(
         assert seen == [seen[0]] * len(found)
 
 
+@pytest.mark.tier("release")
 def test_watch_errors_and_environment_variables_match_upstream(clients: ClientComparison) -> None:
     for number in range(4):
         clients.run("put", "k", str(number))
@@ -170,6 +171,7 @@ def test_waiter_with_revoked_lease_does_not_get_lock(clients: ClientComparison) 
     clients.finish(waiting)
 
 
+@pytest.mark.tier("release")
 def test_elect_passes_leadership_to_next_candidate_and_notifies_observer(clients: ClientComparison) -> None:
     observers = clients.background("elect", "-l", "e1")
     lines = 2
@@ -217,6 +219,7 @@ def test_make_mirror_copies_existing_keys_and_later_changes(clients: ClientCompa
     clients.run("make-mirror", code=128)
 
 
+@pytest.mark.tier("release")
 def test_make_mirror_authenticates_to_destination(clients: ClientComparison) -> None:
     """The test tries a wrong password, and passes the correct password in --dest-user and in --dest-password."""
     clients.run("user", "add", "root:pw", code=0)

@@ -15,7 +15,7 @@ from tests.compat.etcdctl import matrix
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.compat.etcdctl.matrix import ELSEWHERE, GLOBALS, HOLES, RUNS, Run
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 HERE = Path(__file__).parent
 
 

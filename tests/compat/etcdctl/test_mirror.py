@@ -22,7 +22,7 @@ from tests.compat.etcdctl.comparison import Job, Setup
 from tests.support.oracle import Member, upstream_binary
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 class Cluster:
@@ -188,6 +188,7 @@ def test_future_revision_is_warned_of(source: Cluster, target: Cluster) -> None:
         until(lambda: f"only at revision {revision}." in job.errors(), why=job.errors)
 
 
+@pytest.mark.tier("release")
 def test_outages_are_reported_with_a_list_of_destinations(source: Cluster, target: Cluster) -> None:
     source.write({"app/a": "1"})
     listed = ",".join([target.member.endpoint] * 2)
@@ -219,6 +220,7 @@ def test_destination_user_needs_no_read_permission(source: Cluster, target: Clus
         assert "cannot check for keys" in job.end(signal.SIGINT).stderr
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["upstream", "quorate"])
 def test_mirror_survives_restarts_and_compactions_until_it_misses_a_change(kind: str, target: Cluster) -> None:
     with member_with_auth(kind) as member:

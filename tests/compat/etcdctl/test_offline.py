@@ -13,7 +13,7 @@ from tests.compat.etcdctl.comparison import ClientComparison
 from tests.compat.members import SingleMember, copy_sparse
 from tests.support.oracle import upstream_release
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")
@@ -64,6 +64,7 @@ def compare_restore(clients: ClientComparison, folder: str, *args: str, code: in
     assert bool(trees[0]) == (code == 0)
 
 
+@pytest.mark.tier("release")
 def test_snapshot_restore_matches_etcdctl_3_5(offline: ClientComparison) -> None:
     compare_restore(offline, "default.etcd", "--endpoints", "10.2.0.9:2379", "snapshot", "restore", "snap.db")
     compare_restore(offline, "before", "--data-dir", "before", "snapshot", "restore", "snap.db")

@@ -11,7 +11,7 @@ from tests.compat.etcdctl.comparison import Setup
 from tests.compat.members import running_single
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")

@@ -21,7 +21,7 @@ from tests.compat.members import restart_with_open_streams, running_single
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @contextmanager

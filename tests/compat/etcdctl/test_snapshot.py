@@ -34,6 +34,7 @@ def has_valid_checksum(data: bytes) -> bool:
     return hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
+@pytest.mark.tier("ci")
 def test_write_and_rename_errors_name_the_snapshot_file(etcd: EmbeddedMember, tmp_path: Path) -> None:
     path = tmp_path / "s.db"
     reason = f"Error: could not write snapshot: write {path}.part: file too large"
@@ -44,6 +45,7 @@ def test_write_and_rename_errors_name_the_snapshot_file(etcd: EmbeddedMember, tm
     assert list(tmp_path.iterdir()) == [path]
 
 
+@pytest.mark.tier("ci")
 def test_snapshot_saved_to_stdout_is_not_mixed_with_messages(etcd: EmbeddedMember) -> None:
     code, data, last = save(etcd, "/proc/self/fd/1")
     assert (code, has_valid_checksum(data), last[:14]) == (0, True, "Server version")

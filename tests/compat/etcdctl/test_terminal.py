@@ -18,7 +18,7 @@ from tests.support.oracle import environment, running, upstream_binary
 from tests.support.ports import free_port
 from tests.support.terminal import Terminal
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 V3 = {"ETCDCTL_API": "3"}
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 
@@ -35,6 +35,7 @@ def run_on_terminal(clients: ClientComparison, *words: str, env: dict[str, str] 
         return terminal.output, code
 
 
+@pytest.mark.tier("release")
 def test_output_on_terminal_equals_output_in_pipe(clients: ClientComparison) -> None:
     """The output must not change on a terminal, because scripts that use `kubectl exec -it` or `expect` parse it."""
     clients.quorate_on_upstream.run(["put", "k", "v"])

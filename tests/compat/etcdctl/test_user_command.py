@@ -14,7 +14,7 @@ from tests.compat.members import running_single
 from tests.support.oracle import SOURCE, Member, upstream_binary
 
 pytestmark = [
-    pytest.mark.oracle,
+    pytest.mark.tier("ci"),
     pytest.mark.process,
     pytest.mark.skipif(sys.platform != "linux", reason="reads /proc"),
 ]

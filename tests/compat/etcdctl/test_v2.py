@@ -18,7 +18,7 @@ from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 V2 = {"ETCDCTL_API": "2"}
 
 
@@ -65,6 +65,7 @@ def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: ClientComp
     compare(v2_clients, "--endpoint=http://ENDPOINT", "member", "list", env={"ETCDCTL_FORM": "1"}, code=0)
 
 
+@pytest.mark.tier("release")
 def test_member_add_update_and_remove_match_etcdctl_3_5() -> None:
     """The successful `member add` comes last, because the new member never starts and the cluster loses quorum."""
     v2_clients = ClientComparison(["--enable-v2"], lambda kind, flags: Member(kind, flags=flags), version="3.5")
@@ -103,6 +104,7 @@ def compare_member_changes(v2_clients: ClientComparison) -> None:
     v2_clients.save("m2", r"with ID (\w+) to", compare(v2_clients, "member", "add", "m2", peer, code=0))
 
 
+@pytest.mark.tier("release")
 def test_v2_commands_add_monitor_and_remove_quorate_member() -> None:
     second = Member("quorate", name="m3")
     plain = Member("quorate", name="m1", flags=["--strict-reconfig-check=false"])
@@ -162,6 +164,7 @@ def test_unreachable_endpoint_errors_match_etcdctl_3_5(v2_clients: ClientCompari
     assert len({each.code for each in found[:2]}) == 1
 
 
+@pytest.mark.tier("release")
 def test_help_and_usage_errors_match_etcdctl_3_5(v2_clients: ClientComparison) -> None:
     for words in (
         "--version", "-v", "", "-h", "help", "help cluster-health", "member", "member -h", "member list -h",

@@ -16,7 +16,7 @@ from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import records
 from tests.support.oracle import upstream_release
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture
@@ -134,6 +134,7 @@ def test_snapshot_restore_errors_match_upstream(pair: Pair, args: list[str], cod
     assert not (pair.folders["quorate"] / "d").exists()
 
 
+@pytest.mark.tier("release")
 def test_help_version_and_usage_errors_match_upstream(pair: Pair) -> None:
     for args in (["foo"], ["defragg"], ["--write-out=json", "foo"]):
         pair.compare(*args, code=1)

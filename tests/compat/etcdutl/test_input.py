@@ -20,7 +20,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.server.boot.url_compare import difference, no_address
 from tests.compat.etcdutl.comparison import Pair, quorate
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 Compress = Callable[[bytes], bytes]
 FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd_module().compress}

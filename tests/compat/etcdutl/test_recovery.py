@@ -28,7 +28,7 @@ from tests.support.ports import free_port
 from tests.support.rpc import parts
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture
@@ -137,6 +137,7 @@ def test_restore_with_bump_revision_raises_revision_and_compacts_history(member:
     assert checked.code == 0, checked
 
 
+@pytest.mark.tier("release")
 def test_cluster_is_recovered_after_permanent_loss_of_two_of_three_members(tmp_path: Path) -> None:
     with cluster(["quorate", "upstream", "quorate"]) as old:
         leader = old.leader()
@@ -186,6 +187,7 @@ def test_cluster_is_recovered_after_permanent_loss_of_two_of_three_members(tmp_p
         new.close()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_member_starts_from_volume_snapshot_taken_under_load(member: Member, tmp_path: Path, kind: str) -> None:
     """Pausing the member while its files are copied simulates an atomic volume snapshot."""
@@ -332,6 +334,7 @@ def test_member_starts_from_legacy_etcdutl_backup(
         copy.close()
 
 
+@pytest.mark.tier("release")
 def test_migrate_raises_and_lowers_storage_version(member: Member, tmp_path: Path) -> None:
     path, before = saved("3.5")
     restore(path, member)

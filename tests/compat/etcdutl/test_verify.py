@@ -17,7 +17,7 @@ from tests.compat.interchange.visible import Client
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 DB, EXIT_OK, EXIT_CANNOT_CHECK, EXIT_CORRUPT = "member/snap/db", 0, 1, 2
 
 

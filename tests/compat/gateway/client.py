@@ -22,7 +22,7 @@ import pytest
 
 from tests.support.oracle import Member
 
-KINDS = ["quorate", pytest.param("3.7", marks=pytest.mark.oracle)]
+KINDS = ["quorate", pytest.param("3.7", marks=pytest.mark.tier("ci"))]
 RECORD = Path(__file__).with_name("answers.json")
 RECORDED: dict[str, dict[str, Any]] = json.loads(RECORD.read_text())
 

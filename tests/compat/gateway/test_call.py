@@ -244,6 +244,7 @@ def test_queued_call_that_sends_too_much_data_gets_status_429(count: int, size: 
     assert reply.written[0] == 429
 
 
+@pytest.mark.tier("ci")
 def test_thousands_of_queued_calls_complete_without_stack_overflow() -> None:
     slots = CallSlots(1)
     first = call_of(ROUTES["/v3/kv/range"], slots=slots)[0]
@@ -274,6 +275,7 @@ def watch_through(node: Node, count: int, **fields: object) -> list[tuple[Gatewa
     return calls
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("size", [1, 40_000, 1_400_000])
 @pytest.mark.parametrize("count", [1, 5])
 def test_each_watch_response_is_written_as_one_chunk(size: int, count: int) -> None:

@@ -18,7 +18,7 @@ from tests.compat.gateway.recorded import b64, of, put
 from tests.support.certificates import Authority
 from tests.support.tls_members import client_context, tls_member
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 class Http2:

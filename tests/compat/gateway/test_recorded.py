@@ -37,6 +37,7 @@ def send(gateway: GatewayClient, path: str, body: Body, options: dict[str, Any])
     return gateway.comparable(response)
 
 
+@pytest.mark.tier("release")
 def test_responses_match_those_recorded_from_upstream(gateway: GatewayClient) -> None:
     for group, requests in GROUPS.items():
         responses = {name: send(gateway, path, body, options) for name, path, body, options in requests}

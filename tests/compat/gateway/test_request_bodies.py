@@ -186,6 +186,7 @@ def test_number_of_values_follows_max_txn_ops_within_the_memory_budget(
     assert requests.used == 0
 
 
+@pytest.mark.tier("ci")
 def test_only_one_request_with_many_values_may_exceed_the_memory_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handler, "STEP_NS", 0)  # the requests take turns
     services = FakeServices()

@@ -26,6 +26,7 @@ def compare_with_flags(kind: str, flags: list[str], test: str, requests: dict[st
         expect(gateway, test, responses)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", KINDS)
 def test_disabled_gateway_does_not_serve_its_paths(kind: str) -> None:
     requests: dict[str, Request] = {
@@ -36,6 +37,7 @@ def test_disabled_gateway_does_not_serve_its_paths(kind: str) -> None:
     compare_with_flags(kind, ["--enable-grpc-gateway=false"], "no gateway", requests)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", KINDS)
 def test_host_whitelist_and_cors_apply_to_gateway(kind: str) -> None:
     requests = {
@@ -51,6 +53,7 @@ def test_host_whitelist_and_cors_apply_to_gateway(kind: str) -> None:
     compare_with_flags(kind, flags, "hosts and origins", requests)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", KINDS)
 def test_gateway_is_served_on_listen_client_http_urls(kind: str) -> None:
     port = free_port()
@@ -64,6 +67,7 @@ def test_gateway_is_served_on_listen_client_http_urls(kind: str) -> None:
         member.close()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", KINDS)
 def test_gateway_calls_are_counted_in_grpc_metrics(kind: str) -> None:
     with running_single(kind, flags=["--metrics=extensive"]) as member:

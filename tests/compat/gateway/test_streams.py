@@ -35,6 +35,7 @@ def stream(gateway: GatewayClient, body: str) -> Iterator[ChunkedRequest]:
     watch.close()
 
 
+@pytest.mark.tier("ci")
 def test_watch_sends_one_line_per_response(gateway: GatewayClient) -> None:
     request = of(create_request={"key": b64("w"), "range_end": b64("x"), "prev_kv": True})
     with stream(gateway, request) as watch:
@@ -50,6 +51,7 @@ def test_watch_sends_one_line_per_response(gateway: GatewayClient) -> None:
     expect(gateway, "watch", responses)
 
 
+@pytest.mark.tier("ci")
 def test_watch_accepts_several_requests_in_one_http_body(gateway: GatewayClient) -> None:
     body = (
         of(create_request={"key": b64("a"), "watch_id": "7"})
@@ -65,6 +67,7 @@ def test_watch_accepts_several_requests_in_one_http_body(gateway: GatewayClient)
     expect(gateway, "requests in one body", {"lines": lines})
 
 
+@pytest.mark.tier("ci")
 def test_watch_of_compacted_revision_gets_cancel_response(gateway: GatewayClient) -> None:
     for number in range(5):
         post(gateway, "/v3/kv/put", put("c", str(number)))
@@ -74,6 +77,7 @@ def test_watch_of_compacted_revision_gets_cancel_response(gateway: GatewayClient
         expect(gateway, "watch of a compacted revision", {"created": watch.line(), "canceled": watch.line()})
 
 
+@pytest.mark.tier("ci")
 def test_watch_accepts_request_chunks_while_it_sends_events(gateway: GatewayClient) -> None:
     if gateway.member.kind != "quorate":
         pytest.skip("upstream streams in both directions only over HTTP/2")
@@ -93,6 +97,7 @@ def test_watch_accepts_request_chunks_while_it_sends_events(gateway: GatewayClie
     watch.close()
 
 
+@pytest.mark.tier("ci")
 def test_client_disconnect_closes_its_watch_stream(gateway: GatewayClient) -> None:
     with stream(gateway, of(create_request={"key": b64("gone")})) as watch:
         watch.line()
@@ -100,6 +105,7 @@ def test_client_disconnect_closes_its_watch_stream(gateway: GatewayClient) -> No
     until(lambda: _streams(gateway) < before, why="the stream is still there")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("path", "body"),
     [

@@ -53,6 +53,7 @@ TREES = st.recursive(
 )
 
 
+@pytest.mark.tier("ci")
 @given(TREES, st.booleans(), st.sampled_from([None, 1]))
 def test_decoder_parses_any_valid_json(tree: Any, ascii_only: bool, indent: int | None) -> None:
     tree = json.loads(json.dumps(tree))
@@ -61,6 +62,7 @@ def test_decoder_parses_any_valid_json(tree: Any, ascii_only: bool, indent: int 
     assert plain(read(data + b" x")) == tree
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=30)
 @given(st.lists(TREES.filter(lambda tree: isinstance(tree, (dict, list, str))), max_size=3), st.data())
 def test_decoded_values_do_not_depend_on_chunk_boundaries(trees: list[Any], draw: st.DataObject) -> None:
@@ -94,6 +96,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", HOSTILE)
 def test_pathological_json_is_rejected_in_linear_time(kind: str) -> None:
     """The inputs are so large that a quadratic algorithm would not finish."""
@@ -113,6 +116,7 @@ def test_decoder_rejects_array_with_more_than_10000_entries() -> None:
         decoder.value()
 
 
+@pytest.mark.tier("ci")
 def test_string_split_into_many_chunks_is_parsed_in_linear_time() -> None:
     """A decoder that rescanned the whole string after each chunk would have to read 30 GB in this test."""
     decoder = Decoder(b'"')

@@ -17,7 +17,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)]
+KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.tier("ci"))]
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -60,6 +60,7 @@ def test_watch_over_websocket_delivers_events_and_can_be_canceled(member, client
         assert ask(socket, cancel_request={"watch_id": 7})["result"]["canceled"]
 
 
+@pytest.mark.tier("ci")
 def test_events_of_large_revision_arrive_in_one_websocket_message(member, client):
     for number in range(6):
         client.put(f"k{number}", b"v" * 1_000_000)
@@ -111,6 +112,7 @@ def test_unsupported_websocket_version_is_refused(member):
     assert (refused.value.status_code, refused.value.resp_headers["sec-websocket-version"]) == (400, "13")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", KINDS)
 def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
     with running_single(kind, flags=["--bcrypt-cost=4"]) as member:
@@ -126,6 +128,7 @@ def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
                 assert socket.getheaders().get("sec-websocket-protocol") == ("Bearer" if options is protocol else None)
 
 
+@pytest.mark.tier("ci")
 def test_websocket_with_disallowed_host_or_origin_is_refused():
     """This test runs only on Quorate, because upstream etcd checks the Host header but not the Origin header."""
     with running_single("quorate", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
@@ -159,6 +162,7 @@ def test_an_invalid_frame_closes_the_connection():
         assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
 
 
+@pytest.mark.tier("ci")
 def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
     """If the server closed the socket earlier, a late ping from the client would cause a TCP reset.
 
@@ -176,6 +180,7 @@ def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
         assert socket.sock.recv(1) == b""
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
 def test_stopping_member_sends_going_away_close_frame(path):
     with running_single("quorate") as member, connect(member, path) as socket:

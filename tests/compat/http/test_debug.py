@@ -51,7 +51,7 @@ def shape(value: Any) -> Any:
     return type(value).__name__
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_debug_vars_have_same_structure_as_upstream(profiled: Member) -> None:
     found = {}
     with running_single("upstream") as upstream:
@@ -73,7 +73,7 @@ def test_debug_vars_have_same_structure_as_upstream(profiled: Member) -> None:
     assert raft["progress"][raft["id"]] == {"match": index, "next": index + 1, "state": "StateReplicate"}
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_debug_endpoints_return_404_without_enable_pprof() -> None:
     for kind in ("upstream", "quorate"):
         with running_single(kind) as member:
@@ -106,7 +106,7 @@ def test_profile_with_invalid_duration_is_rejected(profiled: Member, seconds: st
     assert get(f"{profiled.url}/debug/pprof/profile?seconds={seconds}")[0] == 400
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_log_level_can_be_changed_at_runtime(profiled: Member) -> None:
     url = f"{profiled.url}/config/local/log"
     assert get(url)[0] == 405

@@ -181,7 +181,7 @@ REQUESTS = [
 ]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 @pytest.mark.parametrize(("where", "method", "path", "headers"), REQUESTS)
 def test_http_responses_match_upstream(
@@ -194,7 +194,7 @@ def test_http_responses_match_upstream(
     assert answers[0] == answers[1]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_version_members_and_probing_endpoints_have_upstream_format(
     pair: tuple[Member, Member, dict[str, int]],
@@ -221,7 +221,7 @@ def test_version_members_and_probing_endpoints_have_upstream_format(
     assert found[0] == found[1]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_livez_and_readyz_are_served_on_client_and_metrics_ports(pair: tuple[Member, Member, dict[str, int]]) -> None:
     for port in (pair[1].client_port, pair[2]["quorate"]):

@@ -10,7 +10,7 @@ from quorate.http.collect import FAMILIES
 from tests.compat.http.scrape import Family, scrape
 from tests.support.oracle import Member, running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 QUORATE_PREFIXES = ("quorate_", "python_")
 

@@ -17,7 +17,7 @@ from tests.support.cluster import cluster
 from tests.support.oracle import ROOT, Member, upstream_release
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture
@@ -97,6 +97,7 @@ def test_quorate_restores_3_4_snapshot(member: Member, tmp_path: Path) -> None:
     assert replace(after, members=[], cluster_id=0, alarms=[]) == replace(before, members=[], cluster_id=0, alarms=[])
 
 
+@pytest.mark.tier("release")
 def test_force_new_cluster_works_after_migration_from_3_4() -> None:
     with cluster(["3.4"] * 3, ["--snapshot-count=20"]) as made:
         made.puts(made.members[0], [f"k{number}" for number in range(60)])

@@ -20,7 +20,7 @@ from tests.support.cluster import peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 FLAGS = {"from the WAL alone": [], "with snapshots": ["--snapshot-count=25"]}
 
@@ -46,6 +46,7 @@ def wait_for_snapshot(member: Member) -> None:
     assert list(Path(member.data_dir, "member/snap").glob("*.snap"))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=list(FLAGS))
 @pytest.mark.parametrize("first", ["quorate", "3.7"])
 def test_data_survives_repeated_switches_between_quorate_and_upstream(
@@ -217,6 +218,7 @@ def check_users_and_disable_auth(member: Member, number: int) -> None:
     assert member.etcdctl("auth", "disable", AS_ROOT).stdout == "Authentication Disabled\n"
 
 
+@pytest.mark.tier("release")
 def test_users_and_members_survive_ten_switches_between_quorate_and_upstream(member: Member) -> None:
     member.kind, member.flags = "3.7", ["--snapshot-count=25", "--bcrypt-cost=4"]
     member.start()

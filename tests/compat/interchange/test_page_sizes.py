@@ -15,7 +15,7 @@ from quorate.storage.bolt import Db
 from tests.compat.members import SingleMember
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, upstream_binary
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def page_size_of(database: Path) -> int:

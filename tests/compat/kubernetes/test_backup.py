@@ -14,7 +14,7 @@ from tests.e2e.backup.harness import AgentProcess, backing_up, fails, member_fla
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 KINDS = "configmaps,secrets,serviceaccounts,services,deployments,replicasets,pods,widgets"
 MANIFESTS = """

@@ -11,7 +11,7 @@ from quorate.ops.keys.kubernetes import read_value
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.support.oracle import running
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 COMPRESSION = """
 apiVersion: apiserver.config.k8s.io/v1alpha1

@@ -29,7 +29,7 @@ from tests.support.oracle import Member, environment, upstream_release
 from tests.support.tls_members import TlsCluster, client_context, https_get, tls_cluster
 from tests.support.waiting import until as until_soon
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 # These API server errors are expected, because they also occur with upstream etcd: when the leader is lost, after a
 # compaction and at shutdown.

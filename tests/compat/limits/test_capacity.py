@@ -26,9 +26,9 @@ from tests.support.rpc import Client, parts
 from tests.support.waiting import until
 from tests.support.wire import grpc_message
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
-KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)]
+KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.tier("ci"))]
 GET = pb.RangeRequest(key=b"k")
 SORTED = {"sort_target": pb.RangeRequest.MOD, "sort_order": pb.RangeRequest.DESCEND}
 
@@ -121,6 +121,7 @@ def test_concurrent_writes_of_twice_the_budget_succeed(either, connect):
     assert set(finish_puts(client, begin_puts(client, 16, MIB))) == {OK}
 
 
+@pytest.mark.tier("release")
 @case(table.REQUESTS)
 def test_half_received_requests_beyond_the_budget_are_refused(small, large, connect):
     client = H2(connect(small))
@@ -320,6 +321,7 @@ def read_events(clients: list[H2], streams: list[int], number: int) -> list[list
         return list(pool.map(H2.events, clients, streams, [number] * len(clients)))
 
 
+@pytest.mark.tier("release")
 @like_etcd(table.UNSENT_RESPONSES)
 def test_slow_watchers_get_all_events_although_their_backlog_exceeds_the_budget(either, connect):
     keys = [b"slow/%d" % number for number in range(20)]
@@ -395,7 +397,8 @@ def test_watchers_wait_for_a_large_revision_until_others_have_read_theirs(small,
 # Streams and connections
 
 
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.tier("release"))])
 @like_etcd(table.STREAMS)
 def test_connection_serves_calls_beside_more_than_ten_thousand_watch_streams(kind, request):
     member = request.getfixturevalue("large" if kind == "quorate" else "upstream")
@@ -450,6 +453,7 @@ def test_idle_connections_stay_open_while_there_are_descriptors(kind):
         assert {get_version(each) for each in served_connections(stack, member, 180)} == {200}
 
 
+@pytest.mark.tier("release")
 @case(table.CONNECTIONS)
 def test_idle_connection_is_closed_for_a_new_one(large):
     with with_few_descriptors("quorate") as member, ExitStack() as stack:

@@ -32,7 +32,7 @@ from tests.support.tls_members import client_context, embedded, https_get, tls_m
 from tests.support.waiting import until
 from tests.support.wire import HELLO, goaway_of, grpc_message
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 GET = pb.RangeRequest(key=b"k")
 TOO_MANY_OPERATIONS = "etcdserver: too many operations in txn request"
@@ -114,6 +114,7 @@ def test_times_of_too_many_revisions_are_refused(member):
         assert len(times_of(TimesOfRequest(revisions=[1] * most), LIMIT_S).unix_nanos) == most
 
 
+@pytest.mark.tier("release")
 @case(table.JSON_VALUES)
 def test_json_request_with_too_many_values_is_refused(member, raised):
     leaf = {"request_range": dict.fromkeys(pb.RangeRequest.DESCRIPTOR.fields_by_name) | {"key": "aw=="}}
@@ -135,6 +136,7 @@ def test_json_list_with_too_many_scalars_is_refused(member):
     assert post(member, "/v3/kv/range", body(table.JSON_SCALARS.value.number))[0] == 200
 
 
+@pytest.mark.tier("release")
 @case(table.HEADERS)
 def test_request_with_too_large_headers_fails_and_its_connection_stays_usable(member, connect):
     client, size = H2(connect(member)), table.HEADERS.value.number
@@ -169,6 +171,7 @@ def send_without_reading(member: Member, client: H2, limit: table.Limit, stream:
         until(is_delayed, LIMIT_S)
 
 
+@pytest.mark.tier("release")
 @case(table.UNREAD_REPLIES)
 def test_requests_of_a_watch_stream_wait_until_their_replies_are_read(member, connect):
     client = H2(connect(member), reading=False)
@@ -183,6 +186,7 @@ def test_requests_of_a_watch_stream_wait_until_their_replies_are_read(member, co
     assert stream not in client.status
 
 
+@pytest.mark.tier("release")
 @case(table.QUEUED_KEEPALIVES)
 def test_keepalives_wait_until_their_responses_are_read(member, connect):
     client = H2(connect(member), reading=False)
@@ -286,7 +290,7 @@ def test_unanswered_ping_closes_the_connection(raised, connect):
     assert suspended.call("KV/Range", GET) == OK
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @case(table.HANDSHAKE)
 def test_connections_that_never_send_a_byte_are_closed(member, connect, tmp_path):
     authority = Authority(tmp_path)

@@ -23,7 +23,7 @@ from tests.e2e.attacks.rig import KV, call, headers, rpc_fields
 from tests.support.wire import HELLO, Server
 from tests.unit.wire.peer import Peer, messages
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("ci")
 
 
 def closed_after(virtual: VirtualMember, connection, limit: table.Limit) -> bytes:
@@ -52,6 +52,7 @@ def test_snapshot_that_is_not_read_is_canceled(virtual):
     assert client.call("Maintenance/Snapshot", pb.SnapshotRequest()) == OK
 
 
+@pytest.mark.tier("release")
 @case(table.COMPACTION_WAIT)
 def test_compaction_cancels_an_unread_list_whose_rest_does_not_fit_into_memory():
     member = VirtualMember(ServerConfig(max_response_memory_bytes=2 * MIB))

@@ -17,7 +17,7 @@ from tests.support.doctor import doctor
 from tests.support.oracle import Member, running
 from tests.support.rpc import Client
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 GET = pb.RangeRequest(key=b"k")
 DELETE = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"\0"))

@@ -31,7 +31,7 @@ from tests.compat.mixed.session import Session
 from tests.compat.mixed.state import compare_state
 from tests.support.cluster import cluster
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 REQUESTS = int(os.environ.get("QUORATE_WALK_REQUESTS", "1600"))
 SEED = int(os.environ.get("QUORATE_SEED", "1"))

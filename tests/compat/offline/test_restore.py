@@ -19,7 +19,7 @@ from quorate.storage.snapfile import decode_snap
 from tests.compat.offline.history import records, saved
 from tests.support.oracle import upstream_binary
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 DISK, QUIET = OsDisk(), NullLog()
 THREE = "a=http://localhost:11,b=http://localhost:12,c=http://localhost:13,c=http://localhost:14"
 

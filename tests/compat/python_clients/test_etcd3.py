@@ -22,7 +22,7 @@ from quorate.testing import EmbeddedMember
 from tests.support.oracle import ROOT, Member
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 def test_put_get_replace_and_delete_follow_python_etcd3_api(etcd: etcd3.Etcd3Client) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.oracle import ROOT, running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 REAL = ROOT / ".venv/oracle/python-etcd3"  # with the old protobuf that it needs
 # Every argument of every call that writes. `x` is the invalid value.

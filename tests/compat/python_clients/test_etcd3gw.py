@@ -68,6 +68,7 @@ def pairs(events: list[Any]) -> list[tuple[bytes, bytes]]:
     return [(event["kv"]["key"], event["kv"]["value"]) for event in events]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("size", [50_000, 1_000_000])
 def test_watch_receives_large_values(gateway: Etcd3Client, size: int) -> None:
     rng = random.Random(size)
@@ -85,6 +86,7 @@ def test_watch_receives_many_events_of_one_revision(gateway: Etcd3Client) -> Non
         assert pairs(take(len(values))) == list(values.items())
 
 
+@pytest.mark.tier("ci")
 def test_watch_receives_many_events_of_past_revisions(gateway: Etcd3Client) -> None:
     batches = [{b"past/%d-%02d" % (batch, number): b"small" for number in range(100)} for batch in range(10)]
     revisions = [put_all(gateway, batch) for batch in batches]
@@ -92,6 +94,7 @@ def test_watch_receives_many_events_of_past_revisions(gateway: Etcd3Client) -> N
         assert pairs(take(1000)) == [pair for batch in batches for pair in batch.items()]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fragment", [False, True])
 def test_watch_receives_previous_values_of_a_deleted_prefix(gateway: Etcd3Client, fragment: bool) -> None:
     prefix, rng = f"deleted-{fragment}/", random.Random(0)

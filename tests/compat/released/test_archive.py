@@ -30,7 +30,7 @@ def described(content: Content) -> dict:
 
 
 @pytest.mark.parametrize("number", range(1, FORMAT + 1))
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_archive_of_every_released_format_restores(number: int, tmp_path: Path) -> None:
     with tarfile.open(DATA / f"archive-{number}.tar.xz") as tar:
         tar.extractall(tmp_path, filter="data")

@@ -40,12 +40,12 @@ def assert_opens(data_dir: Path, recorded: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["stopped", "killed"])
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_data_directory_of_earlier_release_opens_with_same_content(recorded: Path, name: str) -> None:
     assert_opens(recorded / name, recorded)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_snapshot_of_earlier_release_restores_with_same_content(recorded: Path) -> None:
     restored = run(
         *QUORATE_ETCDUTL, "snapshot", "restore", str(recorded / "snapshot.db"), f"--data-dir={recorded}/restored"

@@ -21,7 +21,7 @@ from tests.compat.members import copy_sparse, running_single
 from tests.support.bolt import assert_clean, commit, plain_db, revision
 from tests.support.oracle import Member, upstream_binary
 
-pytestmark = pytest.mark.oracle
+pytestmark = pytest.mark.tier("ci")
 
 BUCKETS = [
     b"alarm", b"auth", b"authRoles", b"authUsers", b"cluster",
@@ -272,6 +272,7 @@ def test_upstream_member_runs_on_database_rewritten_by_quorate(
     db.close()
 
 
+@pytest.mark.tier("release")
 def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_space(tmp_path: Path) -> None:
     """Quorate writes some B+tree leaf pages with a single entry, whereas bbolt would merge such pages."""
 

@@ -14,7 +14,7 @@ from tests.support.bolt import copy_of, open_bytes
 from tests.support.oracle import ROOT
 from tests.unit.storage.bolt.model import Changes, DeepTree
 
-pytestmark = [pytest.mark.oracle, pytest.mark.long, pytest.mark.skipif(not shutil.which("go"), reason="needs Go")]
+pytestmark = [pytest.mark.skipif(not shutil.which("go"), reason="needs Go"), pytest.mark.tier("release")]
 
 
 def test_bbolt_can_change_what_quorate_has_committed_defragmented_or_restored(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.oracle
+pytestmark = pytest.mark.tier("ci")
 
 LOG = NullLog()
 DISK = OsDisk()

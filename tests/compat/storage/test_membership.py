@@ -14,7 +14,7 @@ from quorate.proto import snap_pb2
 from quorate.proto.raft_pb2 import Snapshot
 from tests.compat.members import SingleMember
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 FLAGS = ["--snapshot-count=10"]
 

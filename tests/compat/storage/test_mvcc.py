@@ -20,7 +20,7 @@ from tests.support.oracle import running
 from tests.support.rpc import Client
 from tests.unit.mvcc.fakes import Member, Sink
 
-pytestmark = pytest.mark.oracle
+pytestmark = pytest.mark.tier("ci")
 
 KEYS = [b"a", b"aa", b"ab", b"b", b"b\xff", b"c", b"cc"]
 

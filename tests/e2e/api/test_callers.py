@@ -28,7 +28,7 @@ from tests.e2e.proxy.commands import Proxy
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 # "owner" may read and write the keys in REQUESTS. "other" is a user without a role.
 TOKENS = ["no credentials", "invalid token", "deleted user", "other", "owner", "root"]
@@ -246,7 +246,6 @@ def test_every_method_and_route_serves_exactly_the_callers_that_it_declares(site
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.slow
 def test_grpc_proxy_serves_the_same_callers_as_the_member(site: Site) -> None:
     wrong = []
     with (

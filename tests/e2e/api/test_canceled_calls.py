@@ -12,7 +12,7 @@ from tests.support.oracle import running
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def test_member_survives_timed_out_lock_campaign_and_observe_calls() -> None:

@@ -26,8 +26,8 @@ from tests.support.oracle import ROOT
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.oracle,
+    pytest.mark.tier("release"),
+    pytest.mark.tier("ci"),
     pytest.mark.process,
     pytest.mark.skipif(not shutil.which("go"), reason="needs Go"),
 ]

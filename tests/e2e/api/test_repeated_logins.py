@@ -11,7 +11,7 @@ from quorate.proto.rpc_pb2 import AuthenticateRequest
 from tests.support.oracle import running
 from tests.support.rpc import unary
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 WORKERS, LOGINS = 50, 4
 
@@ -45,6 +45,7 @@ def test_all_logins_succeed_beside_50_workers_that_log_in_for_each_request() -> 
         assert cpu_s() - begun_s < first_s * WORKERS * LOGINS / 3
 
 
+@pytest.mark.tier("release")
 def test_1500_simultaneous_logins_succeed() -> None:
     with running("quorate", flags=["--bcrypt-cost=13"]) as member:  # all arrive during the first check
         with BlockingClient(member.endpoint, timeout_s=120) as admin:

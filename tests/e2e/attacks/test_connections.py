@@ -26,7 +26,7 @@ from tests.support.rpc import unary
 from tests.support.waiting import until
 from tests.support.wire import goaway_of
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 GET = b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n"
 

@@ -46,6 +46,7 @@ EXPECTED = {
 }
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", FLOODS)
 def test_flood_of_useless_frames_gets_goaway(member, name):
     with HealthMonitor(member, 40) as monitor:
@@ -67,6 +68,7 @@ def test_flood_of_useless_frames_gets_goaway(member, name):
         monitor.wait_served()
 
 
+@pytest.mark.tier("release")
 def test_member_survives_http2_rapid_reset(member):
     """Each call is reset immediately. When the server stops reading, the client opens a new connection."""
     request = RangeRequest(key=b"a").SerializeToString()
@@ -86,6 +88,7 @@ def test_member_survives_http2_rapid_reset(member):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_hpack_bomb_gets_goaway(member):
     bomb = encode_fields(rpc_fields(KV + b"Range"))
     bomb += b"\x40\x01a" + encode_integer(4000, 0x7F, 0) + b"z" * 4000 + b"\xbe" * 10_000
@@ -98,6 +101,7 @@ def test_hpack_bomb_gets_goaway(member):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_distinct_large_header_lists_use_bounded_memory(member):
     """Each header list is close to the size limit, and fills the connection's header caches."""
     with HealthMonitor(member, 120) as monitor, raw_connections(member.client_port, 20) as clients:
@@ -109,6 +113,7 @@ def test_distinct_large_header_lists_use_bounded_memory(member):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_incomplete_messages_on_many_streams_use_bounded_memory(member):
     """The memory for partly received requests is limited per connection, and also for all connections together."""
     prefix = b"\0" + (2_000_000).to_bytes(4, "big")
@@ -125,6 +130,7 @@ def test_incomplete_messages_on_many_streams_use_bounded_memory(member):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_gzip_bombs_and_invalid_gzip(member):
     compressor = zlib.compressobj(wbits=16 + zlib.MAX_WBITS, strategy=zlib.Z_RLE)  # gzip format
     bomb = b"".join([compressor.compress(bytes(MB)) for _ in range(200)]) + compressor.flush()
@@ -163,6 +169,7 @@ def deep_txn(levels: int) -> bytes:
     return body
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_deeply_nested_transactions_and_protobuf_groups(member):
     with HealthMonitor(member, 220) as monitor:
         client = RawConnection(member.client_port)
@@ -173,6 +180,7 @@ def test_member_survives_deeply_nested_transactions_and_protobuf_groups(member):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_thousands_of_watchers_and_watch_streams_use_bounded_memory(member):
     create = WatchRequest(create_request=WatchCreateRequest(key=b"w", range_end=b"x")).SerializeToString()
     with HealthMonitor(member, 200) as monitor:
@@ -192,6 +200,7 @@ def test_thousands_of_watchers_and_watch_streams_use_bounded_memory(member):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_flood_of_lease_grants_and_transactions(member):
     with HealthMonitor(member, 120) as monitor:
         clients = [RawConnection(member.client_port) for _ in range(4)]

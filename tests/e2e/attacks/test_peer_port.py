@@ -61,6 +61,7 @@ def test_large_content_length_does_not_preallocate_memory(member, peer):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_concurrent_large_raft_messages_use_bounded_memory(member, peer):
     """A single message may be large, but all messages together must fit the listener's memory budget."""
     beginning = peer.post("/raft", b"", length=60 * MB)
@@ -71,6 +72,7 @@ def test_concurrent_large_raft_messages_use_bounded_memory(member, peer):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_raft_message_with_millions_of_empty_entries_is_rejected(member, peer):
     with HealthMonitor(member, 200) as monitor:
         for _ in range(3):
@@ -79,6 +81,7 @@ def test_raft_message_with_millions_of_empty_entries_is_rejected(member, peer):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_garbage_and_messages_from_unknown_peers(member, peer):
     unknown_messages = [
         Message(MSG_HEARTBEAT, peer.id, 7, 0),
@@ -100,6 +103,7 @@ def test_deeply_nested_json_is_rejected(member, peer):
             assert status_line(peer.port, request) == b"HTTP/1.1 400 Bad Request"
 
 
+@pytest.mark.tier("ci")
 def test_thousands_of_unknown_peers_use_bounded_memory(member, peer):
     """The member remembers the X-PeerURLs header of unknown senders, but only for a limited number of senders."""
     body = encode_message(Message(MSG_HEARTBEAT, peer.id + 1, 7, 0))
@@ -131,6 +135,7 @@ def test_misaddressed_malformed_and_excess_snapshots_are_rejected(member, peer):
         assert [name for name in os.listdir(f"{member.data_dir}/member/snap") if name.startswith("tmp")] == []
 
 
+@pytest.mark.tier("ci")
 def test_raft_stream_request_from_unknown_member_gets_404(member, peer):
     lines = f"X-Etcd-Cluster-ID: {peer.cluster}\r\nX-Server-Version: 3.5.0\r\nX-Raft-To: {peer.id:x}\r\n\r\n"
     with HealthMonitor(member, 60) as monitor:
@@ -156,6 +161,7 @@ def test_flood_of_useless_frames_gets_goaway(member, peer, name):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_idle_and_slow_peer_connections(member, peer):
     partial_header = b"POST /raft HTTP/1.1\r\nX-A: "
     with (

@@ -26,6 +26,7 @@ def big(member):
     return member
 
 
+@pytest.mark.tier("ci")
 def test_large_ranges_with_zero_flow_control_window_use_bounded_memory(big):
     """One client requests 3 GB of responses, and keeps its HTTP/2 flow-control window at zero."""
     with HealthMonitor(big, 250) as monitor:
@@ -37,6 +38,7 @@ def test_large_ranges_with_zero_flow_control_window_use_bounded_memory(big):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_unread_large_range_responses_for_one_client_use_bounded_memory(big):
     with HealthMonitor(big, 250) as monitor:
         client = RawConnection(big.client_port, receive_buffer=4096)
@@ -47,6 +49,7 @@ def test_unread_large_range_responses_for_one_client_use_bounded_memory(big):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_unread_large_range_responses_for_many_clients_use_bounded_memory(big):
     with HealthMonitor(big, 800) as monitor, raw_connections(big.client_port, 60, receive_buffer=4096) as clients:
         for client in clients:
@@ -54,6 +57,7 @@ def test_unread_large_range_responses_for_many_clients_use_bounded_memory(big):
         monitor.wait_served(20)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("path", [b"/metrics", b"/version", b"/nothing"])
 def test_unread_pipelined_http1_responses_use_bounded_memory(member, path):
     request = b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % path
@@ -66,6 +70,7 @@ def test_unread_pipelined_http1_responses_use_bounded_memory(member, path):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_unread_http2_metrics_responses_use_bounded_memory(member):
     from quorate.wire.headers import encode_fields
 
@@ -81,6 +86,7 @@ def test_unread_http2_metrics_responses_use_bounded_memory(member):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_unread_watches_on_many_connections_use_bounded_memory(member):
     """100 connections with 20 streams each watch a key that is written continuously."""
     create = WatchRequest(create_request=WatchCreateRequest(key=b"hot")).SerializeToString()
@@ -99,6 +105,7 @@ def test_unread_watches_on_many_connections_use_bounded_memory(member):
         monitor.wait_served()
 
 
+@pytest.mark.tier("ci")
 def test_unread_watches_on_one_connection_use_bounded_memory(member):
     """The per-stream buffers of 2,000 watch streams must not add up without limit."""
     create = WatchRequest(create_request=WatchCreateRequest(key=b"hot")).SerializeToString()
@@ -115,6 +122,7 @@ def test_unread_watches_on_one_connection_use_bounded_memory(member):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_unread_watches_from_past_revisions_use_bounded_memory(member):
     """300 streams request the same 6 MB of events, with a flow-control window of zero."""
     with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
@@ -145,6 +153,7 @@ def test_messages_in_tiny_frames_use_bounded_memory(member):
         client.close()
 
 
+@pytest.mark.tier("ci")
 def test_member_survives_flood_of_maintenance_calls(big):
     """One client sends Snapshot, Hash, HashKV, Status and Defragment calls at once, and accepts no responses."""
     service = b"/etcdserverpb.Maintenance/"

@@ -20,7 +20,7 @@ from tests.support.cluster import Cluster
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 USERS = ("alice", "bob", "carol")
 Write = tuple[str, str, int]  # key, user, revision
@@ -50,7 +50,8 @@ def leader_of(cluster: Cluster) -> Member:
     return until(lambda: [each for each in cluster.running() if each.metric("etcd_server_is_leader")])[0]
 
 
-@pytest.mark.parametrize("rounds", [2, pytest.param(12, marks=pytest.mark.slow)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("rounds", [2, pytest.param(12, marks=pytest.mark.tier("release"))])
 def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
     acknowledged: list[Write] = []
     stop = threading.Event()
@@ -105,8 +106,9 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
         assert f"Member {receiver.name} did not respond" in shown.stdout
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("version", ["3.7", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.6", "3.5")]])
+@pytest.mark.parametrize(
+    "version", ["3.7", *[pytest.param(each, marks=pytest.mark.tier("release")) for each in ("3.6", "3.5")]]
+)
 def test_upstream_members_apply_raft_entries_that_carry_audit_metadata(version: str) -> None:
     upstream_release(version, "etcd")
     with started([version, version, "quorate"]) as cluster:
@@ -135,7 +137,7 @@ def test_upstream_members_apply_raft_entries_that_carry_audit_metadata(version: 
         assert sorted(each["state"] for each in found["members"]) == ["on", "upstream", "upstream"]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_blame_queries_other_members_when_a_snapshot_left_a_gap_in_the_audit_log() -> None:
     with started(["quorate"] * 3, "--snapshot-count=10", "--snapshot-catchup-entries=2") as cluster:
         lagging, other, _ = cluster.members

@@ -11,7 +11,7 @@ import pytest
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, START, Lab
 
-pytestmark = [pytest.mark.process, pytest.mark.slow]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def test_documented_commands_enable_audit_log_and_find_who_deleted_a_key(tmp_path: Path) -> None:

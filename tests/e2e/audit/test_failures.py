@@ -15,7 +15,7 @@ from tests.support.doctor import NOW, healthy
 from tests.support.oracle import quorate_command, run, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def test_member_retries_opening_its_audit_log_and_blame_remembers_removed_rules(tmp_path: Path) -> None:

@@ -55,6 +55,7 @@ def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
+@pytest.mark.tier("ci")
 def test_blame_shows_who_deleted_a_key_and_respects_read_permissions(audited: Member) -> None:
     with client(audited, "alice") as alice, client(audited, "bob") as bob, Client(audited.endpoint, **ROOT) as root:
         alice.txn([], [ops.put("/alice/k", "1")])
@@ -136,6 +137,7 @@ def test_audit_log_records_logins_denied_requests_and_admin_operations(audited: 
     assert audited.metric("quorate_audit_records_total") > 10
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("flag", "text"),
     [("--audit-log-rules=skip method=Get", "invalid --audit-log-rules: rule 1"), ("--audit-log=/", "not a regular")],

@@ -39,10 +39,10 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.support.oracle import run, running
-from tests.support.tiers import slow
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 KEY, VALUE, USER = b"/confidential-key", b"confidential-value", "confidential-user"
 
 
@@ -116,7 +116,8 @@ def depends_on(item, history, content):
     )
 
 
-@pytest.mark.parametrize("damage", [flip, os.unlink, *slow(truncate)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("damage", [flip, os.unlink, pytest.param(truncate, marks=pytest.mark.tier("release"))])
 def test_verify_names_each_corrupt_object_and_unaffected_revisions_still_restore(recorded, damage, tmp_path):
     (history,) = load_histories(open_archive(recorded.archive).store)
     records = [
@@ -324,6 +325,7 @@ def test_interrupted_restore_leaves_no_files(recorded, tmp_path, flag):
     assert os.listdir(tmp_path) == []
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_agent_detects_corrupt_archive_and_takes_a_new_snapshot(tmp_path, encrypted):
     flags = ["--verify-interval=1s", *([f"--recipient={keygen(tmp_path / 'key')}"] * encrypted)]
@@ -360,7 +362,7 @@ def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path):
     assert "1 key" in succeeds("restore", path, "--output", output, "--revision", revision)
 
 
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_restore_warns_if_the_agent_was_locked_out_by_authentication(kind, tmp_path):
     path = tmp_path / "archive"
     with (

@@ -34,10 +34,10 @@ from tests.e2e.backup.harness import (
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member, running
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
-KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def archived_data(path):
@@ -62,8 +62,8 @@ def refusal(path, member, *flags):
     return error
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(kind, tmp_path):
     path = tmp_path / "archive"
     with running(kind) as member:
@@ -115,7 +115,8 @@ def test_agent_refuses_another_history_that_has_overtaken_and_compacted_the_arch
         assert "it has the history ID" in refusal(path, member)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_restored_cluster_starts_a_new_history(kind, tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with running(kind) as member:
@@ -156,7 +157,8 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
     assert "so this is the state of 0001-" in quorate("restore", path, "--output", tmp_path / "old.db").stderr
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_members_restored_from_different_states_reject_each_other(kind, tmp_path):
     path = tmp_path / "archive"
     with running("quorate") as source, backing_up(path, source.endpoint) as agent:
@@ -205,7 +207,7 @@ def test_agent_refuses_to_disable_encryption_and_takes_snapshot_after_key_rotati
     assert content_of_file(tmp_path / "out.db").keys[b"key"].value == b"new0"
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_agent_does_not_write_to_the_cluster_and_serves_metrics(kind, tmp_path):
     port = free_port()
 

@@ -31,7 +31,7 @@ from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_arch
 from tests.support.oracle import Member, quorate_path, running
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def backed_up(archive):
@@ -45,6 +45,7 @@ def keys_of(member):
         return [each.key.decode() for each in client.range(b"", prefix=True).kvs]
 
 
+@pytest.mark.tier("release")
 def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
     with backed_up(tmp_path) as original, backed_up(tmp_path) as clone:
         wait_archived(original.start(), put(original, "common"))
@@ -81,6 +82,7 @@ def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
         wait_archived(clone, put(clone, "moved"))
 
 
+@pytest.mark.tier("release")
 def test_cold_copy_at_the_same_address_is_a_split_until_the_operator_chooses(tmp_path):
     with backed_up(tmp_path) as original, backed_up(tmp_path) as copy:
         copy.flags.append(f"--advertise-client-urls=http://{original.endpoint}")

@@ -68,6 +68,7 @@ def test_usual_ways_to_save_the_file_give_the_same_value(file, form, encoding):
     assert read_variables(str(file)) == {"A": value}
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("scheme", "content", "problem"),
     [
@@ -179,7 +180,7 @@ def test_error_hides_the_secrets_of_the_file(server, file):
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.usefixtures("server")
 def test_new_member_starts_without_the_file_and_backs_up_once_it_is_right(file, tmp_path):
     with s3.running_minio(tmp_path) as minio, closing(Member("quorate")) as member:

@@ -13,7 +13,7 @@ from tests.support.cluster import cluster
 from tests.support.oracle import Member, quorate_path
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 MISSING = "quorate_backup_directory_missing"
 UNARCHIVED = "its last writes may not be archived"

@@ -19,7 +19,7 @@ from tests.e2e.backup.harness import fails, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
 from tests.support.oracle import QUORATE, Member, environment
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 SYNC = ("--source-prefix=/a/", "--delete-missing")
 

@@ -19,9 +19,10 @@ from quorate.ops.backup.records import RefusedCluster
 from quorate.ops.backup.store import open_store
 from tests.e2e.backup.harness import backing_up, fails, keygen, succeeds
 from tests.support.oracle import running
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +86,7 @@ def test_history_reports_a_lost_segment_and_continues(recorded: Path, tmp_path: 
     assert "lacks the changes of revision 4" in str(found["notes"])
 
 
-@pytest.fixture(params=["quorate", "upstream"])
+@pytest.fixture(params=BOTH_KINDS)
 def cluster(request: pytest.FixtureRequest) -> Iterator[tuple[str, BlockingClient]]:
     with running(request.param) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         yield member.endpoint, client

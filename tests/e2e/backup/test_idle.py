@@ -16,9 +16,10 @@ from tests.e2e.backup.harness import (
     restore,
 )
 from tests.support.oracle import running
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def calls(member):
@@ -31,7 +32,7 @@ def polls_without_listing(member):
     return all(calls(member)[name] == before[name] for name in ("LeaseLeases", "MemberList"))
 
 
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_changes_without_a_revision_are_archived_after_an_idle_time(kind, tmp_path):
     with running(kind) as member, BlockingClient(member.endpoint) as client:
         revision = [client.put("key", value).header.revision for value in "ab"][-1]

@@ -24,8 +24,9 @@ from tests.e2e.backup.harness import fails, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
 from tests.support import in_process
 from tests.support.oracle import Member, environment, running
+from tests.support.tiers import BOTH_KINDS
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 MEMBER_FLAGS = ["--max-txn-ops=8", "--max-request-bytes=4000", "--quota-backend-bytes=2000000"]
 
@@ -210,7 +211,7 @@ def test_import_from_a_pipe_asks_on_the_terminal(member: Member, client, file: P
     assert content(client) == {b"a": (b"1", 0)}
 
 
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_user_needs_permission_only_for_the_keys_of_the_file(kind: str, file: Path) -> None:
     with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         for name in ("root", "app"):

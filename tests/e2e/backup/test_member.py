@@ -177,6 +177,7 @@ def test_misplaced_secrets_are_not_logged(member: Member) -> None:
 # The member's supervision of its backup agent
 
 
+@pytest.mark.tier("release")
 def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     member.flags = [f"--backup-url={tmp_path}/file/archive"]
@@ -206,6 +207,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
     until(lambda: not is_running(agent), why="the agent outlives its member")
 
 
+@pytest.mark.tier("ci")
 def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member: Member, tmp_path: Path) -> None:
     """The agent must connect even if the member's certificate is valid neither for client auth nor for 127.0.0.1."""
     # The agent polls at its default interval. Adding a user triggers a snapshot, and with
@@ -258,6 +260,7 @@ def unix_socket_names(*pids: int) -> list[str]:
 # Backup of a three-member cluster
 
 
+@pytest.mark.tier("ci")
 def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}"])) as cluster:
@@ -295,7 +298,7 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
 # Automatic restore after the loss of a disk
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path: Path) -> None:
     archive, wal, identity = tmp_path / "archive", tmp_path / "wal", tmp_path / "identity"
     identity.write_text(f"{SECRET}\n")
@@ -325,6 +328,7 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
     assert member.log().count("restored the member from the archive") == 3
 
 
+@pytest.mark.tier("release")
 def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None:
     settings = {"backup_url": str(tmp_path), "backup_restore_if_empty": True}
     with EmbeddedMember(**settings) as first, first.client() as client:
@@ -335,6 +339,7 @@ def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None
         assert client.get("kept").value == b"yes"
 
 
+@pytest.mark.tier("release")
 def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member, tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     backup = [f"--backup-url={archive}", f"--backup-recipient={SECRET.to_public()}"]
@@ -379,6 +384,7 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
 # Handover between backup agents, and restarts of an agent
 
 
+@pytest.mark.tier("release")
 def test_agents_follow_a_change_of_leader_without_polling(tmp_path: Path) -> None:
     with closing(Cluster(["quorate"] * 2, [f"--backup-url={tmp_path}"])) as cluster:
         for each in cluster.members:

@@ -144,7 +144,7 @@ def member(tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_identity_without_recipient_warns_until_the_recipient_is_set(member):
     wait_archived(member.start(), 1)
     printed = run(*QUORATE, "doctor", f"--endpoints={member.endpoint}", *LONG_TIMEOUT_FLAGS).stdout
@@ -159,7 +159,7 @@ def test_identity_without_recipient_warns_until_the_recipient_is_set(member):
 
 
 @pytest.mark.process
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_operator_can_restore_the_plaintext_that_a_member_has_refused(member, tmp_path):
     archive, encrypting = tmp_path / "archive", [*member.flags, RECIPIENT]
     for key, flags in (("a", encrypting), ("b", [f"--backup-url={tmp_path}/other", "--initial-cluster-token=other"])):

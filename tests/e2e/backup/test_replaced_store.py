@@ -15,7 +15,7 @@ from tests.e2e.backup.members import RESTORE, put, wait_archived
 from tests.support.oracle import running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 SNAPSHOT = "uploaded a full snapshot"
 
@@ -45,7 +45,7 @@ def test_remount_leaves_no_gap_although_the_cluster_compacts(mount, tmp_path):
     succeeds("backup", "verify", agent.archive)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_member_restores_itself_with_authentication_after_auth_enable(tmp_path):
     """`tests.sim.test_backup_agent` checks that a member that stops at once waits for the snapshot."""
     flags = [f"--backup-url={tmp_path}", RESTORE, "--bcrypt-cost=4"]

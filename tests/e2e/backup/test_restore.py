@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import random
 import shutil
 import signal
@@ -37,12 +36,11 @@ from tests.e2e.backup.harness import (
 )
 from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member, environment, run, running, upstream_binary
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
-KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 ROUNDS, WRITES = 6, 70
-RESTORES = 200 if os.environ.get("QUORATE_SLOW") == "1" else 30
 
 
 class Workload:
@@ -141,9 +139,15 @@ def disturb(number, cluster, client, agent, work):
         member.wait_healthy()
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.slow)])
-def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind, tmp_path):
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    ("kind", "restores"),
+    [
+        ("quorate", 30),
+        *(pytest.param(kind, 200, marks=pytest.mark.tier("release")) for kind in ("quorate", "upstream")),
+    ],
+)
+def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind, restores, tmp_path):
     recipient, checkpoints = keygen(tmp_path / "key"), []
     with ExitStack() as stack:
         cluster = stack.enter_context(closing(Cluster([kind] * 3, ["--bcrypt-cost=4"]))).start()
@@ -176,7 +180,7 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
     archive, path = open_archive(tmp_path / "archive", tmp_path / "key"), tmp_path / "restored.db"
     (window,) = agent.history().windows()
     assert (window.first, window.last) == (1, work.revision)
-    for revision in work.random.sample(range(2, work.revision + 1), RESTORES):
+    for revision in work.random.sample(range(2, work.revision + 1), restores):
         restored = restore(archive, path, revision=revision)
         content = content_of_file(path)
         assert (content.revision, content.keys) == (revision, work.keys[revision])
@@ -198,7 +202,8 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
     succeeds("backup", "verify", tmp_path / "archive", "--identity", tmp_path / "key")
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_loss_of_all_disks_loses_only_the_writes_since_the_last_upload(kind, tmp_path):
     acknowledged = []  # the revision and the time of each write
     killed = threading.Event()
@@ -250,7 +255,7 @@ def test_loss_of_all_disks_loses_only_the_writes_since_the_last_upload(kind, tmp
     assert len(keys) >= sum(revision <= archived for revision, _ in acknowledged) > 300
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with running(kind) as member, BlockingClient(member.endpoint) as client, backing_up(path, member.endpoint) as agent:
@@ -280,7 +285,8 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
     assert f"revision {after} " in succeeds("restore", path, "--output", output)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_agent_archives_very_large_watch_responses_without_a_new_snapshot(kind, tmp_path):
     """The backup agent must handle watch responses that exceed its message size limit.
 
@@ -304,7 +310,8 @@ def test_agent_archives_very_large_watch_responses_without_a_new_snapshot(kind, 
     assert [each.reason for each in agent.history().snapshots] == ["first"]
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_two_concurrent_agents_write_a_restorable_archive(kind, tmp_path):
     path = tmp_path / "archive"
     with running(kind) as member, BlockingClient(member.endpoint) as client:
@@ -322,7 +329,6 @@ def test_two_concurrent_agents_write_a_restorable_archive(kind, tmp_path):
     assert content_of_file(tmp_path / "out.db") == expected
 
 
-@pytest.mark.oracle
 @pytest.mark.parametrize(("other", "auth"), [("3.4", "4"), ("3.5", "4 enabled")])
 def test_the_agent_calls_auth_status_only_if_no_member_runs_3_4(other, auth, tmp_path):
     """etcd 3.5 writes a Raft entry for that call, which crashes 3.4. Only that call reports `enabled`."""
@@ -336,8 +342,10 @@ def test_the_agent_calls_auth_status_only_if_no_member_runs_3_4(other, auth, tmp
         assert [each.process.poll() for each in made.members] == [None, None]
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("version", ["3.4", *[pytest.param(each, marks=pytest.mark.slow) for each in ("3.5", "3.6")]])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    "version", ["3.4", *[pytest.param(each, marks=pytest.mark.tier("release")) for each in ("3.5", "3.6")]]
+)
 def test_backup_of_older_etcd_with_authentication_restores_to_quorate(version, tmp_path):
     path = tmp_path / "archive"
     with running(version, flags=["--bcrypt-cost=4"]) as member:
@@ -399,6 +407,7 @@ def test_restore_warns_of_a_user_change_that_the_agent_noticed_only_after_a_reco
         assert [any("users or" in text for text in each.warnings) for each in results] == [False, True, False]
 
 
+@pytest.mark.tier("release")
 def test_second_user_change_waits_for_its_snapshot_and_restores_warn_meanwhile(tmp_path):
     with running("quorate") as member, BlockingClient(member.endpoint) as client:
         with backing_up(tmp_path / "archive", member.endpoint) as agent:

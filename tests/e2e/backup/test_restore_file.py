@@ -15,7 +15,7 @@ from quorate.client import BlockingClient
 from tests.e2e.backup.harness import content_of_file, fails, succeeds
 from tests.support.oracle import running
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,7 @@ from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_arch
 from tests.support.oracle import QUORATE, Member, environment, running
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def listed(archive):

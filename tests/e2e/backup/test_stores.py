@@ -65,7 +65,7 @@ def moto() -> Iterator[FaultyS3]:
         yield server
 
 
-@pytest.fixture(params=["directory", "s3"])
+@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.tier("ci"))])
 def store_at(request: pytest.FixtureRequest, tmp_path: Path) -> Opener:
     """Return a function that opens a backup store at a given prefix in a new directory or S3 bucket."""
     if request.param == "directory":
@@ -128,6 +128,7 @@ def keys_in(data_dir: Path, kind: str) -> list[str]:
 # Behavior that directory stores and S3 stores share.
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("size", [0, 1, PART_BYTES, PART_BYTES + 1, len(LARGE)])
 def test_put_replaces_an_object_with_the_whole_file(store_at: Opener, size: int) -> None:
     store, file = store_at("etcd"), io.BytesIO(LARGE[:size])
@@ -169,6 +170,7 @@ def test_stores_with_similar_prefixes_do_not_share_objects(store_at: Opener) -> 
     assert (names(first, "h"), content(second, "h/a"), names(second, "other")) == ([], b"second", ["other/d"])
 
 
+@pytest.mark.tier("ci")
 def test_list_and_delete_handle_more_than_1000_objects(store_at: Opener) -> None:
     store, many = store_at("etcd"), [f"h/{number:04}" for number in range(1002)]
     with ThreadPoolExecutor(8) as pool:
@@ -191,12 +193,14 @@ OPERATIONS: list[Callable[[Store], object]] = [
 ]
 
 
+@pytest.mark.tier("ci")
 def test_missing_bucket_is_not_reported_as_a_missing_object(minio: S3) -> None:
     for operation in OPERATIONS:
         with pytest.raises(StoreError, match=r"s3://absent/etcd.*NoSuchBucket.*create the bucket"):
             operation(open_store(minio.url("absent")))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("variable", ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"])
 def test_error_for_wrong_credentials_names_the_variable_but_not_its_value(
     minio: S3, monkeypatch: pytest.MonkeyPatch, variable: str
@@ -209,6 +213,7 @@ def test_error_for_wrong_credentials_names_the_variable_but_not_its_value(
         assert "wrong-credential" not in str(raised.value)
 
 
+@pytest.mark.tier("ci")
 def test_credentials_may_end_with_a_newline(minio: S3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", f"{KEY_ID}\n")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", f"{SECRET}\n")
@@ -232,6 +237,7 @@ print(sum(map(len, store.read("h/a"))), peak - before)
 """
 
 
+@pytest.mark.tier("release")
 def test_large_object_is_not_held_in_memory(minio: S3, tmp_path: Path) -> None:
     with (tmp_path / "sparse").open("wb") as file:
         file.truncate(200 << 20)
@@ -242,6 +248,7 @@ def test_large_object_is_not_held_in_memory(minio: S3, tmp_path: Path) -> None:
     assert growth < 60 << 20
 
 
+@pytest.mark.tier("release")
 def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_path: Path) -> None:
     bucket, key = minio.new_bucket(), tmp_path / "key"
     url = minio.url(bucket, "my backups/etcd")
@@ -279,7 +286,7 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     assert keys_in(tmp_path / "restored", "quorate") == written
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_full_backup_restores_with_age_zstd_and_upstream_etcdutl(tmp_path: Path) -> None:
     if not all(map(shutil.which, ("age", "age-keygen", "zstd"))):
         pytest.skip("age or zstd is not installed")
@@ -299,6 +306,7 @@ def test_full_backup_restores_with_age_zstd_and_upstream_etcdutl(tmp_path: Path)
 # S3 settings from the environment and from the URL.
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])
 def test_aws_environment_variables_apply_unless_the_url_overrides_them(
     moto: FaultyS3, monkeypatch: pytest.MonkeyPatch, variable: str
@@ -315,6 +323,7 @@ def test_aws_environment_variables_apply_unless_the_url_overrides_them(
     assert "/eu-north-1/s3/" in moto.requests[-1].headers["Authorization"]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE"])
 def test_private_ca_is_trusted_only_if_it_is_given(monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
     ca, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -333,6 +342,7 @@ def test_private_ca_is_trusted_only_if_it_is_given(monkeypatch: pytest.MonkeyPat
 # if the S3 client library, obstore, releases the GIL while it waits.
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fault", [refuse(500, "InternalError"), refuse(503, "SlowDown")], ids=["500", "503"])
 def test_server_errors_are_retried(moto: FaultyS3, fault: s3.Fault) -> None:
     store = open_store(moto.url(moto.new_bucket()))
@@ -342,6 +352,7 @@ def test_server_errors_are_retried(moto: FaultyS3, fault: s3.Fault) -> None:
     assert not store.exists("h/a")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("data", [b"value", LARGE], ids=["small", "multipart"])
 def test_put_is_retried_if_its_response_is_lost(moto: FaultyS3, data: bytes) -> None:
     store = open_store(moto.url(moto.new_bucket()))
@@ -350,6 +361,7 @@ def test_put_is_retried_if_its_response_is_lost(moto: FaultyS3, data: bytes) -> 
     assert content(store, "h/a") == data
 
 
+@pytest.mark.tier("ci")
 def test_failed_multipart_upload_is_aborted(moto: FaultyS3) -> None:
     bucket = moto.new_bucket()
     moto.fault = limited(refuse(403, "AccessDenied"), 1, lambda request: request.args.get("partNumber") == "2")
@@ -365,6 +377,7 @@ def test_refused_deletion_of_one_object_is_reported(moto: FaultyS3) -> None:
         open_store(moto.url("bucket")).delete(["h/a", "h/b"])
 
 
+@pytest.mark.tier("ci")
 def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     # Disable the retries of the S3 library (obstore), so that Quorate's own code must resume the download. This
     # simulates a long download, late in which obstore no longer retries.
@@ -378,6 +391,7 @@ def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, mo
         content(store, "h/a")
 
 
+@pytest.mark.tier("ci")
 def test_resumed_download_does_not_mix_two_versions_of_an_object(
     moto: FaultyS3, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -392,6 +406,7 @@ def test_resumed_download_does_not_mix_two_versions_of_an_object(
         list(chunks)
 
 
+@pytest.mark.tier("ci")
 def test_hanging_store_times_out(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "RETRIES", 0)
     monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 0.2)
@@ -404,6 +419,7 @@ def test_hanging_store_times_out(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch
         released.set()
 
 
+@pytest.mark.tier("ci")
 def test_response_timeout_does_not_limit_a_large_upload(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "RETRIES", 0)
     monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 0.001)
@@ -412,6 +428,7 @@ def test_response_timeout_does_not_limit_a_large_upload(moto: FaultyS3, monkeypa
     assert moto.keys(bucket) == ["etcd/h/a"]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
@@ -435,7 +452,7 @@ def test_agent_does_not_start_with_an_unusable_store(moto: FaultyS3, fault: s3.F
     assert line.endswith(message)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path: Path) -> None:
     url, log, metrics = moto.url(moto.new_bucket()), tmp_path / "log", f"127.0.0.1:{free_port()}"
     hanging, released = threading.Event(), threading.Event()
@@ -477,6 +494,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
 # Buckets with rules, and stores that stall or throttle.
 
 
+@pytest.mark.tier("ci")
 def test_minio_with_object_lock_keeps_the_versions_of_deleted_objects(minio: S3) -> None:
     bucket = minio.new_bucket(ObjectLockEnabledForBucket=True)
     lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}}
@@ -489,6 +507,7 @@ def test_minio_with_object_lock_keeps_the_versions_of_deleted_objects(minio: S3)
     assert (names(store, "h"), len(minio.client.list_object_versions(Bucket=bucket)["Versions"])) == ([], 3)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("data", [b"value", LARGE], ids=["small", "multipart"])
 @pytest.mark.parametrize("is_required", [True, False])
 def test_checksum_header_is_sent_only_if_it_is_required(moto: FaultyS3, data: bytes, is_required: bool) -> None:
@@ -504,6 +523,7 @@ def test_checksum_header_is_sent_only_if_it_is_required(moto: FaultyS3, data: by
     assert content(store, "h/a") == data
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("status", [400, 405, 501])
 def test_store_without_batch_delete_gets_single_deletes(moto: FaultyS3, status: int) -> None:
     store = open_store(moto.url(moto.new_bucket()))
@@ -568,6 +588,7 @@ def test_errors_name_the_options_for_encryption_and_virtual_hosts(moto: FaultyS3
     assert (request.headers[header], request.headers[f"{header}-aws-kms-key-id"]) == ("aws:kms", "alias/etcd")
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     "fault", [s3.stall(5, False), s3.stall(5, True), refuse(429, "TooManyRequests")], ids=["headers", "body", "429"]
 )
@@ -584,6 +605,7 @@ def test_stalled_or_throttled_request_is_retried(
     assert results == [None, b"value", True, ["h/a"], ["h"], None]
 
 
+@pytest.mark.tier("ci")
 def test_stalled_part_does_not_restart_the_upload(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "RETRY_FOR_S", 0)
     monkeypatch.setattr(stores, "UPLOAD_TIMEOUT_S", 3)
@@ -606,6 +628,7 @@ def test_listing_starts_after_the_offset(store_at: Opener) -> None:
     assert [entry.name for entry in store.entries("h", "b")] == ["h/c", "h/d"]
 
 
+@pytest.mark.tier("ci")
 def test_failed_listing_resumes_without_duplicates(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "RETRIES", 0)
     responses = [listing("abc", "<NextContinuationToken>c</NextContinuationToken>"), Response("", 429), listing("abcd")]

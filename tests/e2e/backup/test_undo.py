@@ -35,14 +35,13 @@ from tests.e2e.backup.keys import content, fill
 from tests.e2e.cli.commands import run
 from tests.support.oracle import Member, environment, running
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
-
-KINDS = ["quorate", "upstream"]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
-@pytest.fixture(scope="module", params=KINDS)
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     with running(request.param) as member:
         yield member
@@ -152,7 +151,6 @@ def test_undo_names_the_revision_at_the_end_of_the_minute(member: Member, client
     assert json.loads(succeeds(*command, "--to=2020-01-01T14:05:00Z"))["warnings"] == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("member", ["upstream"], indirect=True)
 def test_restore_and_undo_from_an_archive_warn_about_writes_in_the_given_second(
     member: Member, client, tmp_path: Path
@@ -294,7 +292,7 @@ def test_undo_to_a_time_never_selects_a_revision_written_after_that_time(member:
     assert "cannot find the revision at" in fails(*undo(member, "--prefix=/p/", "--to=2001-01-01T00:00:00Z"))
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_undo_respects_request_limits_and_can_be_rerun_after_sigint(kind: str) -> None:
     flags = ["--max-txn-ops=3", "--max-request-bytes=2000"]
     with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
@@ -326,7 +324,7 @@ def test_undo_respects_request_limits_and_can_be_rerun_after_sigint(kind: str) -
         assert (done.returncode, "Skipped 1 key too large" in done.stdout) == (1, True)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_undo_reports_missing_permissions_and_nospace_alarm(kind: str) -> None:
     flags = ["--quota-backend-bytes=1000000", "--bcrypt-cost=4"]
     with running(kind, flags=flags) as member, BlockingClient(member.endpoint, timeout_s=30) as client:

@@ -11,7 +11,7 @@ from quorate.cli.etcd.backup import STAGING
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ from tests.support.oracle import ROOT, Member, running
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 class Bench:
@@ -192,6 +192,7 @@ def ranges(member: Member) -> int:
     return int(metric_sum(member, "grpc_server_handled_total", grpc_code="OK", grpc_method="Range"))
 
 
+@pytest.mark.tier("release")
 def test_benchmark_continues_after_member_restart() -> None:
     with running("upstream") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         client.put("k", "v")

@@ -16,7 +16,11 @@ from bench.counter import InstructionCounter
 from bench.kubernetes import backups, processes
 from tests.support.waiting import pause
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux"),
+    pytest.mark.tier("ci"),
+]
 needs_go = pytest.mark.skipif(not shutil.which("go"), reason="the load generator needs Go")
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
 
@@ -31,7 +35,7 @@ def test_cpu_time_includes_running_and_exited_children() -> None:
     assert seconds > 0.17  # the times of an exited child are rounded down
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.skipif(not shutil.which("valgrind"), reason="the counter needs valgrind")
 def test_counter_agrees_with_callgrind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONHASHSEED", "0")
@@ -47,7 +51,7 @@ def test_counter_agrees_with_callgrind(tmp_path: Path, monkeypatch: pytest.Monke
         counter.read(os.getpid())
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @needs_go
 def test_json_and_login_rows_run(tmp_path: Path) -> None:
     testbed, (setup,) = processes.Testbed(tmp_path, (10, 20), 10), select_setups(["client"])
@@ -55,7 +59,7 @@ def test_json_and_login_rows_run(tmp_path: Path) -> None:
         assert [load.sample(generator, members, 1)["operations"] for load in setup.loads] == [1, 1, 1]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @needs_go
 def test_measurement_fails_if_the_backup_agent_hangs_or_exits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     testbed = processes.Testbed(tmp_path, (10, 20), 10)

@@ -21,7 +21,7 @@ from tests.support.oracle import ROOT, environment, has_upstream
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.oracle,
+    pytest.mark.tier("ci"),
     pytest.mark.skipif(not has_upstream(), reason="the benchmark needs etcd 3.7; run make upstream"),
     pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="the benchmark needs Linux and Go"),
 ]
@@ -43,6 +43,7 @@ def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]
     assert [path for path in folder.iterdir() if path.is_dir()] == []
 
 
+@pytest.mark.tier("release")
 def test_interrupted_run_keeps_its_results_and_leaves_no_process(tmp_path: Path) -> None:
     saved = tmp_path / "results.json"
     with benchmark(tmp_path, "single/put/64", "--keys=64", "--rounds=1", "--scale=100") as process:
@@ -74,7 +75,7 @@ def test_etcd_has_a_separate_http_port_unless_the_default_is_requested(tmp_path:
     assert ("--listen-client-http-urls=https://" in command) != default_etcd
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_every_benchmark_scenario_runs_and_appears_in_the_report(tmp_path: Path) -> None:
     with benchmark(tmp_path, "--rounds=1", "--scale=0.01", "--keys=600", "--growth-keys=500,2000") as process:
         assert process.wait(900) == 0

@@ -7,8 +7,7 @@ import pytest
 from tests.support.oracle import ROOT, run, upstream_binary
 
 
-@pytest.mark.slow
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmark needs Linux")
 def test_all_steps_succeed_with_a_snapshot_in_large_blobs():
     upstream_binary("etcdctl")

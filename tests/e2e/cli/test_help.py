@@ -156,7 +156,7 @@ def test_version_prints_quorate_and_etcd_versions() -> None:
     assert json.loads(output("version", "-w", "json")).items() >= {"quorate": VERSION, "etcd": ETCD_VERSION}.items()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_every_command_has_a_declaration_module_and_a_command_module() -> None:
     for command in NON_PASSTHROUGH_COMMANDS:
         if command.name != "help":

@@ -27,8 +27,7 @@ from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ET
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-# These tests always run the source. Without `long`, `make check` would repeat exactly what `make test` has run.
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": QUORATE_ETCDCTL, "utl": QUORATE_ETCDUTL}
 

@@ -21,8 +21,7 @@ from tests.support.oracle import ROOT
 from tests.support.ports import free_port
 from tests.support.terminal import Terminal
 
-# These tests always run the source. Without `long`, `make check` would repeat exactly what `make test` has run.
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 READY = "ready to serve client requests"
 

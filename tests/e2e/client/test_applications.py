@@ -99,6 +99,7 @@ def fetch(address: tuple[str, int]) -> str:
         return response.read().decode()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", SERVERS)
 def test_application_survives_member_restart_and_exits_on_sigterm(server: Member, name: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener, BlockingClient(server.endpoint, timeout_s=30) as client:
@@ -119,6 +120,7 @@ def test_application_survives_member_restart_and_exits_on_sigterm(server: Member
         assert client.range("job/", prefix=True).count == 0
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("threads", PATCHES)
 def test_child_leaves_parents_lock_lease_and_watch_alone(server: Member, threads: str) -> None:
     program = """
@@ -168,6 +170,7 @@ print("done")
     check_program(server, program)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("threads", PATCHES)
 def test_child_does_not_own_parents_etcd3_lock_or_watch(server: Member, threads: str) -> None:
     program = """
@@ -188,6 +191,7 @@ print("done")
     check_program(server, program, threads)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("threads", ["gevent", "eventlet"])
 def test_green_threads_share_several_clients(server: Member, threads: str) -> None:
     program = """
@@ -224,6 +228,7 @@ atexit.register(lambda: (client.get("k"), asyncio.run(read()), print("done")))
     check_program(server, program)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("threads", PATCHES)
 def test_destructor_does_not_hang_exit(server: Member, threads: str) -> None:
     program = """

@@ -11,12 +11,13 @@ from quorate.client import BlockingClient, Client, DeadlineError, Lease, Permiss
 from quorate.client.policy import clock_s
 from tests.support.oracle import Member, running
 from tests.support.tcp_proxy import Proxy
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
-@pytest.fixture(scope="module", params=["upstream", "quorate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def auth_member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member with authentication enabled and the users root and alice. Alice can read and write the prefix a/."""
     with running(

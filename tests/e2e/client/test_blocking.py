@@ -69,7 +69,7 @@ def test_a_misspelt_option_is_a_type_error() -> None:
         client.range("k", limt=1)
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_closing_client_ends_pending_calls_in_other_threads(member: Member) -> None:
     for _ in range(20):
@@ -97,7 +97,7 @@ def test_closing_client_ends_pending_calls_in_other_threads(member: Member) -> N
         assert len(ended) == len(threads)
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_unclosed_client_leaks_no_threads_or_descriptors(member: Member) -> None:
     others = set(threading.enumerate())
@@ -123,7 +123,7 @@ def test_blocking_watch_can_be_closed_from_another_thread() -> None:
         assert seen == [None]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_blocking_client_supports_keys_watches_leases_transactions_and_locks(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:

@@ -19,7 +19,7 @@ from quorate.compat import etcd3
 from quorate.proto import rpc_pb2 as pb
 from tests.support.oracle import Member, run
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 WAIT_S = 30
 
 
@@ -66,6 +66,7 @@ def test_async_callback_may_use_the_blocking_client_and_exit(client: BlockingCli
     assert counts == [1, 2]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("patch", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
 def test_program_exits_while_a_callback_is_blocked(member: Member, client: BlockingClient, patch: str) -> None:
     program = f"""{patch}

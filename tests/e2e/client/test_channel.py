@@ -49,7 +49,7 @@ def test_constructor_error_names_missing_or_invalid_tls_file(tmp_path: Path) -> 
             Client(tls=tls)
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_call_succeeds_when_one_endpoint_hangs(member: Member, hung: str) -> None:
     async def run() -> None:
@@ -60,7 +60,7 @@ def test_call_succeeds_when_one_endpoint_hangs(member: Member, hung: str) -> Non
     asyncio.run(run())
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_client_fails_over_when_member_stops_responding(member: Member) -> None:
     async def run() -> None:
@@ -80,7 +80,7 @@ def test_client_fails_over_when_member_stops_responding(member: Member) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_client_tries_next_address_of_host_when_first_hangs(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     async def run() -> None:
@@ -103,7 +103,7 @@ def test_client_tries_next_address_of_host_when_first_hangs(member: Member, monk
     asyncio.run(run())
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 @pytest.mark.parametrize("loops", ["asyncio", "uvloop"])
 def test_client_can_be_reused_across_event_loops(member: Member, loops: str) -> None:
@@ -180,7 +180,7 @@ def test_watch_does_not_request_fragmentation() -> None:
     assert (received[0].create_request.key, received[0].create_request.fragment) == (b"k", False)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_client_fails_over_from_member_that_serves_only_serializable_reads() -> None:
     hanging = HangingHandler()
 

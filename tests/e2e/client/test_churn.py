@@ -17,7 +17,7 @@ from quorate.client import BlockingClient, Client, EtcdError
 from tests.e2e.client.resources import resources
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_CHURN", "1000"))
 SEED = int(os.environ.get("QUORATE_SEED", "1"))
 CONCURRENCY = 10

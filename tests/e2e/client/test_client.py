@@ -15,7 +15,7 @@ from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import Proxy
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 Body = Callable[[Client, Proxy], Awaitable[None]]
 
 

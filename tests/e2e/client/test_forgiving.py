@@ -220,6 +220,7 @@ def test_likely_mistakes_are_logged_once(client, caplog, mistake, words):
     assert [words in text for text in caplog.messages] == [True]
 
 
+@pytest.mark.tier("ci")
 def test_connection_errors_name_the_endpoints(client):
     down = [f"127.0.0.1:{free_port()}" for _ in range(2)]
     named = rf"connection refused \(endpoints tried: {down[0]}, {down[1]}\)$"

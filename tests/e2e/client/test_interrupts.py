@@ -20,7 +20,7 @@ from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [
-    pytest.mark.oracle,
+    pytest.mark.tier("ci"),
     pytest.mark.process,
     # An interrupt can arrive between creating a coroutine and awaiting it. Python's warning about that is harmless.
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),

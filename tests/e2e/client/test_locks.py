@@ -17,7 +17,7 @@ from quorate.client.recipes import Mutex
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 LIMIT_S = 30
 
 

@@ -21,7 +21,7 @@ from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
 from tests.support.waiting import pause
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_MIRROR", "2"))
 SEED = int(os.environ.get("QUORATE_SEED", "1"))
 

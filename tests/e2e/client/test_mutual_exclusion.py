@@ -22,7 +22,7 @@ from quorate.client import Client, LeaseLostError
 from tests.support.oracle import ROOT, Member
 from tests.support.tcp_proxy import Proxy
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 SECONDS = float(os.environ.get("QUORATE_EXCLUSION_S", "10"))
 SEED = int(os.environ.get("QUORATE_SEED", "1"))
 WORKERS = 3

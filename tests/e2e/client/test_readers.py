@@ -15,9 +15,10 @@ import pytest
 from quorate.client import BlockingClient, Client
 from tests.support.oracle import Member, running
 from tests.support.tcp_proxy import Proxy
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 WATCHERS = "etcd_debugging_mvcc_watcher_total"
 READ_VIEWS = "etcd_mvcc_db_open_read_transactions"
 VALUE = b"x" * 1_000_000
@@ -25,7 +26,7 @@ VALUES = 40
 READERS = 8
 
 
-@pytest.fixture(scope="module", params=["upstream", "quorate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def large_member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member with 40 MB of values."""
     with running(

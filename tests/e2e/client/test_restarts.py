@@ -15,14 +15,15 @@ import pytest
 
 from quorate.client import BlockingClient, BlockingWatcher, Client, EtcdError, WatchBatch, Watcher
 from tests.support.cluster import Cluster, cluster
+from tests.support.tiers import BOTH_KINDS
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 Seen = list[tuple[bytes, int, bytes]]
 LAST = "roll/last"
 TTL_S = 7
 
 
-@pytest.fixture(scope="module", params=["upstream", "quorate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def three(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     with cluster([request.param] * 3, ["--heartbeat-interval=50", "--election-timeout=500"]) as three:
         three.leader()

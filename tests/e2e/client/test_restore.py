@@ -12,8 +12,9 @@ from quorate.proto import rpc_pb2 as pb
 from tests.e2e.client.proxied import through_proxy
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running, upstream_binary
 from tests.support.tcp_proxy import Proxy
+from tests.support.tiers import BOTH_KINDS
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 def restore(member: Member, backup: Path, token: str) -> None:
@@ -26,7 +27,7 @@ def restore(member: Member, backup: Path, token: str) -> None:
     member.start()
 
 
-@pytest.mark.parametrize("kind", ["upstream", "quorate"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize("same_id", [True, False], ids=["lower-revision", "other-cluster-id"])
 def test_mirror_reloads_and_watch_raises_after_restore(kind: str, same_id: bool, tmp_path: Path) -> None:
     async def body(writer: Client, client: Client, proxy: Proxy) -> None:

@@ -13,7 +13,7 @@ from quorate.client import BlockingClient
 from tests.support.oracle import ROOT, Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 BLOCKING = """
     import sys, time

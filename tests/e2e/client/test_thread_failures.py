@@ -58,6 +58,7 @@ def outcomes(calls: dict[str, Callable[[], object]]) -> dict[str, tuple[str, boo
         return dict(zip(calls, pool.map(outcome, calls.values()), strict=True))
 
 
+@pytest.mark.tier("ci")
 def test_calls_time_out_while_the_thread_is_stuck_and_are_not_sent_later(
     etcd_client: BlockingClient, tmp_path: Path
 ) -> None:
@@ -82,6 +83,7 @@ def test_calls_time_out_while_the_thread_is_stuck_and_are_not_sent_later(
     assert (client.range("", prefix=True).count, client.leases(), list(tmp_path.iterdir())) == (0, [], [])
 
 
+@pytest.mark.tier("ci")
 def test_default_timeout_and_close_hold_while_the_thread_is_stuck(etcd: EmbeddedMember) -> None:
     client = etcd.client(timeout_s=TIMEOUT_S)
     with stuck(client):
@@ -92,12 +94,14 @@ def test_default_timeout_and_close_hold_while_the_thread_is_stuck(etcd: Embedded
     client.close()
 
 
+@pytest.mark.tier("ci")
 def test_etcd3_calls_time_out_while_the_thread_is_stuck(etcd: EmbeddedMember) -> None:
     with etcd3.client("127.0.0.1", etcd.client_port, timeout=TIMEOUT_S) as client, stuck(client.channel):
         found = outcomes({"get": lambda: client.get("k"), "watch": lambda: client.watch_once("k", TIMEOUT_S)})
     assert found == {"get": ("ConnectionTimeoutError", True), "watch": ("WatchTimedOut", True)}
 
 
+@pytest.mark.tier("ci")
 def test_call_that_completes_after_its_caller_has_given_up_is_undone(etcd_client: BlockingClient) -> None:
     released, undone = threading.Event(), threading.Event()
 
@@ -114,6 +118,7 @@ def test_call_that_completes_after_its_caller_has_given_up_is_undone(etcd_client
     assert undone.wait(WAIT_S)
 
 
+@pytest.mark.tier("ci")
 def test_waits_without_a_timeout_outlast_a_stuck_thread(etcd: EmbeddedMember, etcd_client: BlockingClient) -> None:
     etcd_client.put("k", "v")
     with etcd.client(timeout_s=TIMEOUT_S) as client, ThreadPoolExecutor() as pool:
@@ -125,6 +130,7 @@ def test_waits_without_a_timeout_outlast_a_stuck_thread(etcd: EmbeddedMember, et
         assert [wait.exception(WAIT_S) for wait in waits] == [None, None]
 
 
+@pytest.mark.tier("ci")
 def test_call_of_several_requests_may_outlast_its_timeout(
     etcd_client: BlockingClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,6 +147,7 @@ def test_call_of_several_requests_may_outlast_its_timeout(
     assert [each.key for each in etcd_client.role_get("r")] == [b"k"]
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("patched", ["clock", "timeout"])
 def test_call_times_out_if_a_patch_has_broken_the_timers(
     etcd_client: BlockingClient, monkeypatch: pytest.MonkeyPatch, patched: str

@@ -16,9 +16,10 @@ from quorate.cli.benchmark.main import run as benchmark
 from quorate.client import BlockingClient, Client, EtcdError, PermissionDeniedError, TlsOptions
 from tests.support.certificates import Authority, Pair
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, run, running, upstream_binary
+from tests.support.tiers import BOTH_KINDS
 from tests.support.tls_members import TlsMember, tls_member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 FAST_FLAGS = ["--bcrypt-cost=4", "--heartbeat-interval=10", "--election-timeout=100"]
 
 
@@ -34,7 +35,7 @@ def options(member: TlsMember) -> TlsOptions:
     return TlsOptions(str(member.authority.cert), str(member.client.cert), str(member.client.key))
 
 
-@pytest.fixture(scope="module", params=["upstream", "quorate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsMember]:
     """A member that requires client certificates."""
     ca, server, client = issue(tmp_path_factory.mktemp("tls"))
@@ -181,7 +182,7 @@ def test_benchmark_command_uses_tls_flags(member: TlsMember, capsys: pytest.Capt
     assert capsys.readouterr().err.startswith("dial error: ")
 
 
-@pytest.mark.parametrize("kind", ["upstream", "quorate"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_client_renews_expired_jwt_tokens(kind: str, tmp_path: Path) -> None:
     private = rsa.generate_private_key(65537, 2048)
     pem, pkcs8, public = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.PublicFormat

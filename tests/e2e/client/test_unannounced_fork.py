@@ -143,7 +143,7 @@ def fetch(address: tuple[str, int]) -> str:
         return connection.getresponse().read().decode()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("flags", ["", "--master", "--master --threads=4", "--master --py-call-uwsgi-fork-hooks"])
 def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, flags: str) -> None:
     program = shutil.which(UWSGI) or pytest.skip("uWSGI is not installed; .ci/install does it")

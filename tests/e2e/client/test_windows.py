@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.oracle import ROOT, environment, quorate_command
 
+pytestmark = pytest.mark.tier("release")
+
 
 @pytest.mark.process
 def test_client_works_without_the_features_that_windows_lacks() -> None:

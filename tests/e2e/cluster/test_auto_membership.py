@@ -18,7 +18,7 @@ from tests.e2e.deploy.page import commands
 from tests.support.oracle import QUORATE, run
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def recover(cluster, survivor, *flags):
@@ -64,6 +64,7 @@ def test_emptied_majority_waits_and_joins_the_recovered_survivor():
         recover(cluster, survivor)
 
 
+@pytest.mark.tier("release")
 def test_cluster_grows_and_its_emptied_founder_rejoins_with_its_list_of_one():
     with automatic() as cluster:
         first, *others = cluster.members
@@ -77,6 +78,7 @@ def test_cluster_grows_and_its_emptied_founder_rejoins_with_its_list_of_one():
         read_everywhere(cluster)
 
 
+@pytest.mark.tier("release")
 def test_removed_member_stays_out_until_it_is_emptied():
     with automatic() as cluster:
         removed, other = cluster.start().followers()
@@ -92,6 +94,7 @@ def test_removed_member_stays_out_until_it_is_emptied():
         voter_ids(cluster)
 
 
+@pytest.mark.tier("release")
 def test_helm_procedure_undoes_the_mistaken_recovery_of_a_voter(tmp_path):
     with automatic() as cluster:
         *fenced, recovered = cluster.start().members
@@ -110,6 +113,7 @@ def test_helm_procedure_undoes_the_mistaken_recovery_of_a_voter(tmp_path):
         read_everywhere(cluster)
 
 
+@pytest.mark.tier("release")
 def test_removed_member_with_the_last_copy_serves_after_recovery():
     with automatic() as cluster:
         removed, other = cluster.start().followers()
@@ -120,6 +124,7 @@ def test_removed_member_with_the_last_copy_serves_after_recovery():
         recover(cluster, removed, f"--peer-urls={removed.peer_url}")
 
 
+@pytest.mark.tier("release")
 def test_force_new_cluster_is_ignored_while_there_is_a_quorum():
     with automatic() as cluster:
         before = voter_ids(cluster.start())
@@ -131,6 +136,7 @@ def test_force_new_cluster_is_ignored_while_there_is_a_quorum():
             assert voter_ids(cluster) == before
 
 
+@pytest.mark.tier("release")
 def test_emptied_cluster_refuses_to_start_without_its_backup_and_restores_it(tmp_path):
     with automatic(f"--backup-url={tmp_path}") as cluster:
         cluster.puts(cluster.start().members[0], ["data"])
@@ -151,6 +157,7 @@ def test_emptied_cluster_refuses_to_start_without_its_backup_and_restores_it(tmp
         assert after.cluster_id != before.cluster_id
 
 
+@pytest.mark.tier("release")
 def test_empty_members_wait_for_a_missing_archive_directory(tmp_path):
     with automatic(f"--backup-url={tmp_path}/unmounted") as cluster:
         for member in cluster.members:
@@ -159,7 +166,7 @@ def test_empty_members_wait_for_a_missing_archive_directory(tmp_path):
         assert not (tmp_path / "unmounted").exists()
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 def test_rolling_restart_from_upstream_and_back_changes_no_setting():
     def roll(kind):
         for member in cluster.members:

@@ -17,7 +17,7 @@ from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 QUOTA = "--quota-backend-bytes=20000000"
 
@@ -56,8 +56,7 @@ def test_defragmentation_is_reported_logged_and_counted_in_metrics() -> None:
         member.wait_for_log('"action":"defragment","reason":"fragmented"')
 
 
-@pytest.mark.slow
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 def test_autopilot_compacts_upstream_members_but_does_not_defragment_them() -> None:
     made = Cluster(["quorate", "quorate", "upstream"], [QUOTA])
     leader, follower, upstream = made.members

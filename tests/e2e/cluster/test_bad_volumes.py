@@ -16,7 +16,7 @@ from tests.support.oracle import QUORATE, run
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def wait_for_exit(member):
@@ -28,6 +28,7 @@ def runs_backup_agent(member):
     return latest_start.rfind("started the backup agent") > latest_start.rfind("stopped the backup agent")
 
 
+@pytest.mark.tier("release")
 def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
     with automatic() as members:
         victim = members.members[0]
@@ -48,6 +49,7 @@ def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
         read_everywhere(members)
 
 
+@pytest.mark.tier("release")
 def test_reverted_member_records_that_and_is_replaced(tmp_path):
     with automatic("--election-timeout=3000") as members:  # another leader could not notice the revert
         members.start()
@@ -79,6 +81,7 @@ def test_copy_stays_out_without_any_setting():
         assert copy.log().count("its data directory is a copy: another process answers") == 2
 
 
+@pytest.mark.tier("release")
 def test_copy_with_a_long_wal_becomes_a_separate_cluster_with_force_new_cluster():
     with cluster(["quorate"] * 3) as members:
         original, copy, _ = members.members
@@ -126,6 +129,7 @@ def test_whole_cluster_moves_to_new_addresses():
         read_everywhere(members)
 
 
+@pytest.mark.tier("release")
 def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
     short_log = "--snapshot-count=10", "--snapshot-catchup-entries=2"
     with automatic("--autopilot", f"--backup-url={tmp_path}", *short_log) as members:

@@ -18,7 +18,7 @@ from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 INITIAL_CHECK = "--feature-gates=InitialCorruptCheck=true"
 PERIODIC_CHECK = "--corrupt-check-time=1s"
@@ -90,7 +90,6 @@ def hashes(member: Member) -> float:
     return metric_sum(member, "etcd_mvcc_hash_rev_duration_seconds_count")
 
 
-@pytest.mark.long
 def test_healthy_members_restart_beside_a_diverged_one_with_the_static_pods_settings() -> None:
     with automatic("--autopilot", INITIAL_CHECK) as made:
         first, second, diverged = made.start().members
@@ -106,7 +105,6 @@ def test_healthy_members_restart_beside_a_diverged_one_with_the_static_pods_sett
         assert "its keys differ" in readiness(diverged)
 
 
-@pytest.mark.long
 def test_member_that_no_longer_differs_serves_again_under_an_upstream_leader() -> None:
     with mixed_cluster() as made:
         healthy, diverged, upstream = made.start().members
@@ -122,7 +120,6 @@ def test_member_that_no_longer_differs_serves_again_under_an_upstream_leader() -
         assert "corrected" in made.ctl(diverged, "get", "data")
 
 
-@pytest.mark.long
 def test_large_upstream_member_does_not_hash_when_another_member_restarts() -> None:
     def comparisons() -> int:
         return leader.log().count("compared the members' data")

@@ -19,8 +19,9 @@ from tests.e2e.cluster.discovery import DiscoveryCluster, extra_member, failed_s
 from tests.support.cluster import Cluster
 from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import ROOT, Member, running, upstream_binary
+from tests.support.tiers import BOTH_KINDS
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @contextmanager
@@ -132,7 +133,7 @@ def set_size(service: Member, token: str, size: str, *flags: str) -> None:
     assert service.etcdctl(*flags, "put", f"/_etcd/registry/{token}/_config/size", size).returncode == 0
 
 
-@pytest.mark.parametrize("kind", ["upstream", "quorate"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_cluster_bootstraps_with_v3_discovery_and_rejects_an_extra_member(kind: str) -> None:
     with running(kind) as service, ExitStack() as stack:
         set_size(service, "tok", "3")

@@ -36,7 +36,7 @@ from tests.support.cluster import Cluster, CommandError, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 ELECTION_S = 1.0
 # Extra time that a failover may take on a busy test machine. tests/sim/test_failover.py checks the exact limit.
@@ -75,6 +75,7 @@ def end_fault(made: CuttableCluster, member: Member, fault: str) -> None:
         made.network.heal()
 
 
+@pytest.mark.tier("release")
 def test_writes_continue_without_an_election_when_a_follower_fails() -> None:
     """Uses a very long election timeout, so that a slow test machine cannot cause an election or a false failure."""
     with closing(CuttableCluster(["quorate"] * 5, [f"--election-timeout={LONG_ELECTION_S * 1000}"])) as made:
@@ -167,6 +168,7 @@ def kill_majority(made: Cluster) -> Member:
     return survivor
 
 
+@pytest.mark.tier("release")
 def test_responses_without_quorum_match_upstream(five_members: CuttableCluster) -> None:
     found: dict[str, dict[str, str]] = {}
     with cluster(["upstream"] * 3) as upstream:

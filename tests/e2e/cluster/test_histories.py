@@ -21,7 +21,7 @@ from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, Member, run
 from tests.support.rpc import unary
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", NO_RECONFIG_CHECK]
 SHORT_LOG = [*FLAGS, "--snapshot-count=8", "--snapshot-catchup-entries=4"]

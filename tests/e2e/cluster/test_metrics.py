@@ -22,9 +22,10 @@ from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.support.cluster import Cluster, cluster, metric_sum
 from tests.support.oracle import ROOT, Member
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 # MIXIN lists the series used by etcd's own dashboard and alerts (contrib/mixin in etcd 3.6). ERRORS matches the gRPC
 # status codes that they count as failures.
@@ -161,7 +162,8 @@ def test_network_and_snapshot_metrics_match_upstream_in_mixed_cluster() -> None:
         assert value(one, "etcd_snap_fsync_duration_seconds_count") >= 2
 
 
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.slow)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_metrics_reflect_writes_late_heartbeats_quorum_loss_and_leader_loss(kind: str) -> None:
     with cluster([kind] * 3) as made:
         leader = made.leader()
@@ -254,7 +256,7 @@ def check_leader_loss(made: Cluster) -> None:
     assert sum(metric_sum(member, "etcd_server_is_leader") for member in others) == 1
 
 
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_slow_applies_are_counted_and_logged_without_values(kind: str) -> None:
     with cluster([kind], flags=["--warning-apply-duration=1ns"]) as one:
         member = one.members[0]

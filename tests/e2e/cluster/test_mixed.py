@@ -10,7 +10,7 @@ from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 FREQUENT_SNAPSHOTS = ["--snapshot-count=40"]
 
@@ -28,6 +28,7 @@ def single_puts(made: Cluster, member: Member, count: int, prefix: str) -> None:
     made.puts(member, [f"{prefix}{number}" for number in range(count)])
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kinds", [["upstream", "upstream", "quorate"], ["quorate", "quorate", "upstream"]])
 def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(kinds: list[str]) -> None:
     with cluster(kinds) as made:
@@ -62,6 +63,7 @@ def test_killed_leader_is_replaced_early_only_if_no_upstream_member_can_succeed_
         assert ("forgetting leader" in survivor.log_tail(1 << 20)) == early
 
 
+@pytest.mark.tier("release")
 def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:
     with cluster(["upstream", "upstream"], [*FREQUENT_SNAPSHOTS, NO_RECONFIG_CHECK]) as made:
         fill(made, made.members[0], 200, "a")
@@ -76,6 +78,7 @@ def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:
         assert len(made.ctl_json(quorate, "member", "list")["members"]) == 3
 
 
+@pytest.mark.tier("release")
 def test_upstream_member_joins_and_gets_snapshot_from_quorate_leader() -> None:
     made = Cluster(["quorate", "quorate", "upstream"], [*FREQUENT_SNAPSHOTS, NO_RECONFIG_CHECK])
     for member in made.members[:2]:
@@ -96,6 +99,7 @@ def test_upstream_member_joins_and_gets_snapshot_from_quorate_leader() -> None:
         made.close()
 
 
+@pytest.mark.tier("release")
 def test_quorate_leader_sends_snapshots_to_lagging_upstream_and_quorate_members() -> None:
     quorate_flags = [*FREQUENT_SNAPSHOTS, "--snapshot-catchup-entries=10"]
     made = Cluster(["quorate", "quorate", "upstream"], FREQUENT_SNAPSHOTS)
@@ -125,6 +129,7 @@ def test_quorate_leader_sends_snapshots_to_lagging_upstream_and_quorate_members(
         made.close()
 
 
+@pytest.mark.tier("release")
 def test_rolling_replacement_from_etcd_3_5_to_quorate_to_etcd_3_7_keeps_all_keys() -> None:
     """Each step adds a member of the new kind, and then removes an old member."""
     with cluster(["3.5"] * 3, [NO_RECONFIG_CHECK]) as made:

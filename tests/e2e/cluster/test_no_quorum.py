@@ -47,6 +47,7 @@ def without_quorum() -> Iterator[Cluster]:
         yield made
 
 
+@pytest.mark.tier("ci")
 def test_status_member_list_and_serializable_reads_are_served(without_quorum: Cluster) -> None:
     survivor = without_quorum.members[0]
     assert without_quorum.status(survivor)["errors"] == ["etcdserver: no leader"]
@@ -59,6 +60,7 @@ def test_status_member_list_and_serializable_reads_are_served(without_quorum: Cl
         assert pb.RangeStreamResponse.FromString(next(chunks)).range_response.kvs[0].value == b"v"
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("method", "message"),
     [
@@ -81,6 +83,7 @@ def test_calls_that_need_quorum_fail_with_no_leader(
     assert caught.value.details() == "etcdserver: no leader since this member started"
 
 
+@pytest.mark.tier("ci")
 def test_clients_fail_over_to_a_member_that_has_quorum(without_quorum: Cluster) -> None:
     with running("quorate") as healthy:
         endpoints = [without_quorum.members[0].endpoint, healthy.endpoint]
@@ -93,6 +96,7 @@ def test_clients_fail_over_to_a_member_that_has_quorum(without_quorum: Cluster) 
             assert client.put("k", "last").header.revision == 12
 
 
+@pytest.mark.tier("ci")
 def test_member_without_quorum_is_alive_but_not_ready(without_quorum: Cluster) -> None:
     survivor = without_quorum.members[0]
     assert survivor.get("/livez") == b"ok\n"
@@ -103,6 +107,7 @@ def test_member_without_quorum_is_alive_but_not_ready(without_quorum: Cluster) -
     assert states(survivor) == ["no_quorum"]
 
 
+@pytest.mark.tier("ci")
 def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
     done = run(*QUORATE, f"--endpoints={without_quorum.members[0].url}", "--command-timeout=2s", "doctor", "-w", "json")
     first = json.loads(done.stdout)["findings"][0]
@@ -110,7 +115,7 @@ def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
     assert "quorate recover" in first["advice"]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_top_command_reports_the_lost_quorum(without_quorum: Cluster) -> None:
     with Terminal(
         [*QUORATE, f"--endpoints={without_quorum.members[0].url}", "top", "--interval=500ms"], environment()
@@ -118,6 +123,7 @@ def test_top_command_reports_the_lost_quorum(without_quorum: Cluster) -> None:
         screen.until(lambda: "quorum lost: 1 of 3 members up" in screen.text and "quorate recover" in screen.text)
 
 
+@pytest.mark.tier("ci")
 def test_the_member_becomes_ready_when_quorum_returns(without_quorum: Cluster) -> None:
     survivor = without_quorum.members[0]
     without_quorum.members[1].start()
@@ -129,6 +135,7 @@ def test_the_member_becomes_ready_when_quorum_returns(without_quorum: Cluster) -
         restart_alone(without_quorum)
 
 
+@pytest.mark.tier("ci")
 def test_a_member_that_was_never_ready_serves_nothing() -> None:
     made = Cluster(["quorate"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
     try:
@@ -141,7 +148,7 @@ def test_a_member_that_was_never_ready_serves_nothing() -> None:
         made.close()
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_authentication_is_enforced_without_quorum() -> None:
     with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         for words in ("put k v", "user add root:secret", "user grant-role root root", "auth enable"):

@@ -19,9 +19,10 @@ from tests.support.oracle import QUORATE_ETCDUTL, run
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
+@pytest.mark.tier("release")
 def test_cluster_grows_from_one_member_to_five_and_shrinks_to_one() -> None:
     with cluster(["quorate"], [NO_RECONFIG_CHECK]) as made:
         made.ctl(made.members[0], "put", "a", "1")
@@ -49,6 +50,7 @@ def test_cluster_grows_from_one_member_to_five_and_shrinks_to_one() -> None:
         assert made.ctl(last, "get", "", "--prefix", "--keys-only").split() == ["a", "b", "c", "left"]
 
 
+@pytest.mark.tier("release")
 def test_failed_member_is_replaced_with_member_remove_and_member_add() -> None:
     with cluster(["quorate", "quorate", "quorate"]) as made:
         made.ctl(made.members[0], "put", "a", "1")
@@ -73,6 +75,7 @@ def test_failed_member_is_replaced_with_member_remove_and_member_add() -> None:
         assert os.listdir(new.data_dir) == ["member"]
 
 
+@pytest.mark.tier("release")
 def test_member_that_lost_its_data_directory_starts_only_after_it_is_added_again() -> None:
     with cluster(["quorate", "upstream", "quorate"], [NO_RECONFIG_CHECK]) as made:
         lost = made.members[2]
@@ -93,6 +96,7 @@ def test_member_that_lost_its_data_directory_starts_only_after_it_is_added_again
         assert made.retry(lost, "get", "a").split() == ["a", "2"]
 
 
+@pytest.mark.tier("release")
 def test_a_learner_is_promoted_through_a_follower() -> None:
     with cluster(["quorate", "quorate"]) as made:
         member = made.join("quorate", "--learner")
@@ -107,6 +111,7 @@ def test_a_learner_is_promoted_through_a_follower() -> None:
             made.ctl(follower, "member", "promote", learner_id)
 
 
+@pytest.mark.tier("release")
 def test_promotion_forwarded_by_follower_checks_permissions_of_caller() -> None:
     with cluster(["quorate", "quorate"], [NO_RECONFIG_CHECK, "--bcrypt-cost=4"]) as made:
         member = made.join("quorate", "--learner")
@@ -144,6 +149,7 @@ def test_force_new_cluster_restarts_one_member_with_its_data() -> None:
         made.ctl(last, "put", "b", "2")
 
 
+@pytest.mark.tier("release")
 def test_removed_member_refuses_force_new_cluster_and_suggests_working_restore_command(tmp_path: Path) -> None:
     with cluster(["quorate", "quorate"], [NO_RECONFIG_CHECK]) as made, closing(made.members[1]) as removed:
         made.ctl(made.members[0], "put", "a", "1")
@@ -232,6 +238,7 @@ def membership_change_results(kind: str) -> dict[str, str]:
     return {label: re.sub(r"[0-9a-f]{12,16}", "ID", text) for label, text in output.items()}
 
 
+@pytest.mark.tier("release")
 def test_unsafe_and_invalid_membership_changes_are_rejected_as_upstream_does() -> None:
     with ThreadPoolExecutor() as pool:
         quorate, upstream = pool.map(membership_change_results, ["quorate", "upstream"])

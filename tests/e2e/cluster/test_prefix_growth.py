@@ -16,7 +16,7 @@ from tests.support.autopilot import LEAK_FLAGS, leak_until
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
 from tests.support.rpc import Client
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 PREFIX = b'/secret"}\n\x1b\xff/'
 SHOWN = r'"/secret\"}\n\x1b\xff/"'
@@ -56,7 +56,6 @@ def test_a_leak_is_reported_then_refused_and_named_only_to_those_with_permission
         assert finding(member, "--user=guest:p") == "error: new keys under a prefix are refused"
 
 
-@pytest.mark.long
 def test_metrics_hide_the_prefix_and_the_client_if_clients_need_certificates(tmp_path: Path) -> None:
     certs(tmp_path, "m1")
     # A trusted CA requires certificates even without --client-cert-auth. The test itself uses an http:// URL.

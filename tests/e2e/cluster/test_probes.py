@@ -15,7 +15,7 @@ from tests.support.oracle import QUORATE, Member, run
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @contextmanager
@@ -56,7 +56,7 @@ def test_member_is_alive_while_opening_its_database_blocks():
                 assert all("etcd_server_has_leader 1" in probe(f"{url}/metrics") for _ in range(10))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_member_is_alive_from_waiting_for_peers_until_after_its_removal():
     with automatic() as made, always_alive(made.members[0]) as url:
         member, *others = made.members
@@ -69,6 +69,7 @@ def test_member_is_alive_from_waiting_for_peers_until_after_its_removal():
         assert "it was removed from its cluster; to join again" in probe(f"{url}/readyz")
 
 
+@pytest.mark.tier("release")
 def test_a_sole_voter_whose_directory_is_deleted_stays_alive_for_a_snapshot(tmp_path):
     (tmp_path / "password").write_text("secret")
     flags = [f"--initial-root-password-file={tmp_path}/password", "--bcrypt-cost=4"]

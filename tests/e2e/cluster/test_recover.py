@@ -31,14 +31,15 @@ from quorate.storage.wal_record import WalSnapshot
 from tests.support.cluster import Cluster, cluster
 from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE, Member, environment, run
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
 KEYS = [f"key{number:02}" for number in range(20)]
 OTHER = {"quorate": "upstream", "upstream": "quorate"}
-SLOW = pytest.mark.slow
+SLOW = pytest.mark.tier("release")
 
 
 def keys_of(made: Cluster, member: Member) -> list[str]:
@@ -123,7 +124,7 @@ def test_recover_keeps_all_writes_after_two_of_three_members_are_lost(kind: str)
 
 
 @SLOW
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_recover_requires_newest_survivor_and_lost_members_can_rejoin(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 5, FLAGS) as made:
         behind = made.followers()[0]
@@ -197,7 +198,7 @@ class InterruptedDisk(OsDisk):
 
 
 @SLOW
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_a_member_starts_after_an_interruption_of_recover_at_any_step(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         survivor = write_and_lose_all(made)
@@ -263,6 +264,7 @@ def test_the_backup_agent_continues_after_recover_has_discarded_archived_writes(
         assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("repair", ["auto-membership", "replayed", "recovered"])
 def test_upstream_starts_on_a_repaired_directory(repair: str) -> None:
     with cluster(["upstream"], FLAGS) as made:

@@ -10,14 +10,15 @@ import pytest
 from tests.support.cluster import cluster
 from tests.support.oracle import QUORATE, run, running
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 REFUSED, NOT_CHECKED = "the cluster is running and has a leader", "could not check whether the cluster still runs"
 ROOT_USER = "--user=root:word"
 
 
-@pytest.fixture(scope="module", params=["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def made(request):
     """A cluster with authentication, whose first member is stopped."""
     with cluster([request.param] * 3, ["--bcrypt-cost=4"]) as started:
@@ -79,6 +80,7 @@ def test_malformed_endpoint_does_not_skip_the_check(copy):
     assert REFUSED in recover(copy, ROOT_USER, "--endpoints=127.0.0.1:x").stderr
 
 
+@pytest.mark.tier("release")
 def test_member_without_quorum_hung_endpoint_and_other_cluster_do_not_prevent_a_recovery():
     with cluster(["quorate"] * 2) as two, running("quorate") as other, socket.create_server(("127.0.0.1", 0)) as hung:
         (survivor,), leader = two.followers(), two.leader()

@@ -33,6 +33,7 @@ def assert_protected(member):
         return client.auth_status().authRevision
 
 
+@pytest.mark.tier("ci")
 def test_racing_founders_refuse_the_first_request_and_later_starts_change_nothing(flag, tmp_path):
     with closing(Cluster(["quorate"] * 3, [flag, CHEAP])) as made:
         for member in made.members:
@@ -45,7 +46,7 @@ def test_racing_founders_refuse_the_first_request_and_later_starts_change_nothin
         assert assert_protected(member) == revision
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_backup_self_restore_and_joining_work_with_etcdctl_variables(flag, tmp_path):
     (tmp_path / "archive").mkdir()
     with automatic(flag, CHEAP, f"--backup-url={tmp_path}/archive", "--backup-restore-if-empty") as made:
@@ -61,7 +62,7 @@ def test_backup_self_restore_and_joining_work_with_etcdctl_variables(flag, tmp_p
         assert len({assert_protected(each) for each in made.members}) == 1
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("old", [{"password": "old"}, {"password": "", "no_password": True}])
 def test_half_made_root_user_is_completed_and_upstream_applies_it(flag, old):
     with cluster(["quorate", "upstream", "quorate"], [CHEAP]) as made:
@@ -76,6 +77,7 @@ def test_half_made_root_user_is_completed_and_upstream_applies_it(flag, old):
         assert len({assert_protected(each) for each in made.members}) == 1
 
 
+@pytest.mark.tier("release")
 def test_member_without_quorum_serves_only_if_authentication_is_enabled(flag):
     with cluster(["quorate"] * 2, [CHEAP, "--heartbeat-interval=20", "--election-timeout=200"]) as made:
         member, other = made.members
@@ -94,6 +96,7 @@ def test_member_without_quorum_serves_only_if_authentication_is_enabled(flag):
         member.wait_for_log("serving only status")
 
 
+@pytest.mark.tier("ci")
 def test_member_is_not_ready_before_authentication_is_enabled(flag):
     url = f"http://127.0.0.1:{free_port()}"
     with closing(Cluster(["quorate"], [flag, "--bcrypt-cost=25", f"--listen-metrics-urls={url}"])) as made:

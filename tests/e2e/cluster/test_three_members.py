@@ -16,7 +16,7 @@ from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, clus
 from tests.support.oracle import Member
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]  # these tests run upstream's etcdctl
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]  # these tests run upstream's etcdctl
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from tests.e2e.cluster.automatic import automatic, read_everywhere, voter_ids, w
 from tests.support.oracle import QUORATE, run, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 @pytest.fixture

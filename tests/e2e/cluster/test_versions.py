@@ -15,7 +15,7 @@ from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def versions(member: Member) -> dict[str, str]:
@@ -49,6 +49,7 @@ def status(member: Member) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.tier("release")
 def test_upgrade_from_etcd_3_6_and_downgrade_under_load_lose_no_write() -> None:
     with cluster(["3.6"] * 3, ["--snapshot-count=100", "--downgrade-check-time=500ms"]) as made:
         with Load(made) as load:
@@ -83,6 +84,7 @@ def test_switching_members_between_quorate_and_etcd_3_7_under_load_loses_no_writ
         wait_for_version(made, "3.7.0")
 
 
+@pytest.mark.tier("release")
 def test_downgrade_can_be_validated_enabled_and_canceled_with_quorate_or_upstream_leader() -> None:
     # Test both clusters concurrently to save time. Each mostly waits for the leader's version check, which runs every 4
     # s.
@@ -111,6 +113,7 @@ def enable_and_cancel_downgrade(leading: str) -> None:
         made.agree()
 
 
+@pytest.mark.tier("release")
 def test_etcd_3_6_cannot_join_3_7_cluster_but_quorate_can_join_3_6_cluster() -> None:
     with cluster(["quorate"]) as made:
         wait_for_version(made, "3.7.0")
@@ -124,6 +127,7 @@ def test_etcd_3_6_cannot_join_3_7_cluster_but_quorate_can_join_3_6_cluster() -> 
         assert versions(quorate)["etcdserver"] == "3.7.4"
 
 
+@pytest.mark.tier("release")
 def test_member_that_joins_a_mixed_cluster_during_a_downgrade_can_be_rolled_back() -> None:
     with cluster(["3.7", "3.7", "quorate"], [NO_RECONFIG_CHECK]) as made:
         wait_for_version(made, "3.7.0")

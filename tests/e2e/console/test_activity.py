@@ -26,7 +26,7 @@ from tests.support.cluster import cluster
 from tests.support.oracle import Member, run, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
 TABLE_OVERFLOW = "(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide:has(.records)'))"
@@ -125,6 +125,7 @@ def test_refreshing_does_not_log_in_again(active: Member) -> None:
     asyncio.run(work())
 
 
+@pytest.mark.tier("release")
 def test_audit_page_opens_from_a_key_and_supports_filters_and_paging(page: Browser, active: Member) -> None:
     key = f"/log/{HTML}"
     with client_of(active, "root") as root, client_of(active, EVE) as eve:
@@ -158,6 +159,7 @@ def test_audit_page_opens_from_a_key_and_supports_filters_and_paging(page: Brows
     assert len({row[4] for row in first + rest}) == PAGE + 5
 
 
+@pytest.mark.tier("release")
 def test_clients_page_shows_list_requests_and_slow_requests(page: Browser, active: Member) -> None:
     with client_of(active, EVE) as eve:
         eve.put(f"/app/{HTML}/big", "x" * 200_000)
@@ -236,8 +238,7 @@ def test_invalid_query_parameter_returns_400(served: Console, path: str) -> None
     assert served.send("GET", f"/api/{path}")[0] == 400
 
 
-@pytest.mark.oracle
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_audit_and_clients_pages_name_the_members_whose_data_is_missing(browser: Browser, tmp_path: Path) -> None:
     with cluster(["quorate", "3.7", "quorate"]) as made:
         first, _, third = made.members

@@ -31,7 +31,7 @@ from tests.e2e.ops.archives import DAY, GOOD, HOUR, QUORATE, FakeHistory, agent,
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, run, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 TEXT = "document.querySelector('main').innerText"
 COMMANDS = "[...document.querySelectorAll('.point pre')].map(each => each.textContent)"
@@ -64,6 +64,7 @@ def click_on(browser: Browser, selector: str) -> None:
     }})))(document.querySelector({selector!r}))""")
 
 
+@pytest.mark.tier("release")
 def test_restore_and_undo_commands_shown_on_the_page_work(
     browser: Browser, etcd: EmbeddedMember, tmp_path: Path
 ) -> None:
@@ -111,6 +112,7 @@ def test_timeline_shows_gaps_and_selects_only_restorable_times(
         assert all(older["right"] < newer["left"] for newer, older in pairwise(labels))
 
 
+@pytest.mark.tier("release")
 def test_page_shows_the_backups_of_a_member_with_backup_url(browser: Browser, tmp_path: Path) -> None:
     """A console that the member itself starts can read the member's backup archive.
 

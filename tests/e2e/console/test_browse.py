@@ -65,7 +65,7 @@ def write(client: BlockingClient, keys: list[bytes]) -> None:
     longest=st.sampled_from([1, 3, 99]),
     strategy=st.builds(QueryStrategy, st.integers(1, 99), st.booleans()),
 )
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_tree_level_matches_a_full_key_listing(
     etcd_session: EmbeddedMember,
     keys: list[bytes],
@@ -93,7 +93,7 @@ def test_tree_level_matches_a_full_key_listing(
         ([chr(0x4E00 + 89 * number) for number in range(200)], 30, 7),
     ],
 )
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_listing_a_tree_level_skips_the_keys_nested_below_it(
     etcd: EmbeddedMember, names: list[str], keys: int, most: int
 ) -> None:
@@ -121,7 +121,7 @@ def test_tree_can_be_listed_with_a_low_max_txn_ops() -> None:
         assert asyncio.run(read()) == [Entry(b"/a/", is_level=True)]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_tree_can_be_listed_on_a_learner() -> None:
     """A learner rejects transactions, so the console must fall back to range requests."""
     with cluster(["quorate"]) as made:
@@ -170,7 +170,7 @@ def test_ranges_are_read_concurrently_at_one_revision(etcd: EmbeddedMember) -> N
         assert asyncio.run(read(lambda: client.compact(client.put("/y", "").header.revision))) == [b"/a/", b"/b", b"/y"]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("quorate", READ_KEYS)])
 def test_batches_are_small_on_servers_that_load_values_for_keys_only_ranges(kind: str, most: int) -> None:
     """Before 3.7, etcd loads the values even for a keys-only range request, so large batches use much memory."""
@@ -206,7 +206,7 @@ def test_batches_are_small_on_servers_that_load_values_for_keys_only_ranges(kind
     assert max(requests) <= most
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("kinds", "use_txn"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
 def test_transactions_are_used_only_if_no_member_runs_etcd_3_5(kinds: list[str], use_txn: bool) -> None:
     """The console must consider the versions of all members, not only of the member that it is connected to."""
@@ -242,7 +242,7 @@ def test_transactions_are_not_used_after_a_downgrade_to_3_5_starts() -> None:
     assert not use_txn(storageVersion="3.5.0")
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_console_fails_over_from_a_partitioned_member() -> None:
     """A partitioned member still serves serializable reads, but its data is stale."""
     made = CuttableCluster(["quorate"] * 3)
@@ -275,6 +275,7 @@ def test_console_fails_over_from_a_partitioned_member() -> None:
         made.close()
 
 
+@pytest.mark.tier("ci")
 def test_slow_connect_does_not_count_toward_the_response_timeout(etcd: EmbeddedMember) -> None:
     connect = Channel.connect
 

@@ -45,8 +45,7 @@ def test_parts_are_of_one_revision_and_within_the_size_limit(member: Member, cli
         read_part(member, *position, first["size"])
 
 
-@pytest.mark.slow
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("member", ["upstream"], indirect=True)
 def test_browser_warns_about_secrets_and_saves_what_etcdctl_prints(
     member: Member, page: Browser, client, tmp_path: Path

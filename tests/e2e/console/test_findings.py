@@ -20,7 +20,7 @@ from tests.support.oracle import Member, running
 from tests.support.rpc import Client
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 FINDINGS = [
     ("members-down", "error", f"{HTML} {'n' * 900} is down", "Start it."),

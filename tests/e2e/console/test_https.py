@@ -15,6 +15,7 @@ from quorate.ops.probe.access import Access
 from tests.support.certificates import Authority
 
 
+@pytest.mark.tier("ci")
 def test_renewed_certificate_is_served_without_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     authority = Authority(tmp_path)
     pair, new = authority.issue("old"), authority.issue("new", key="rsa")

@@ -17,7 +17,7 @@ from tests.e2e.console.pages import HTML, TEXT, navigate
 from tests.e2e.console.serving import Console
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_keys_of_a_lease_need_read_permission(etcd: EmbeddedMember) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_leases_api_pages_through_100_000_leases_of_a_running_member(served: Console, member: Member) -> None:
     """This test must be the last in the module, because it does not revoke the leases that it creates."""
 

@@ -12,7 +12,7 @@ from tests.e2e.console.pages import FITS, HTML, navigate
 from tests.e2e.console.serving import Console
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 POD = "prometheus-kube-prometheus-stack-operator-admission-webhook-" * 2 + "7d9f8b6c5d-"
 ENDS = ["q4w8z", "x2k9p"]

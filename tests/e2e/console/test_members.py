@@ -100,8 +100,7 @@ def shows(browser: Browser, member_id: str, *texts: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 def test_pages_follow_a_mixed_cluster_through_a_failure_and_a_removal(browser: Browser) -> None:
     browser.size(390, 800)
     with cluster(["quorate", "upstream", "upstream"], [NO_RECONFIG_CHECK]) as made:
@@ -129,7 +128,7 @@ def test_pages_follow_a_mixed_cluster_through_a_failure_and_a_removal(browser: B
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_pages_and_doctor_name_the_state_of_a_diverged_member(browser: Browser) -> None:
     browser.size(390, 800)
     with cluster(["quorate"] * 3, ["--autopilot"]) as made:
@@ -151,7 +150,7 @@ def test_pages_and_doctor_name_the_state_of_a_diverged_member(browser: Browser) 
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_pages_show_html_in_a_name_as_text_and_a_learner_that_never_started(browser: Browser) -> None:
     name = f"<i>{'n' * 200}</i>"
     browser.size(390, 800)
@@ -168,7 +167,7 @@ def test_pages_show_html_in_a_name_as_text_and_a_learner_that_never_started(brow
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_manual_shows_what_the_console_prints(etcd: EmbeddedMember) -> None:
     where = "Open the console", "operate/console.md"
     program, command, *flags = commands(*where)[0].replace("127.0.0.1:2379", etcd.endpoint).split()

@@ -13,7 +13,7 @@ from tests.support.oracle import running
 SENT = "etcd_network_client_grpc_sent_bytes_total"
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_browsing_a_million_keys_reads_few_of_them() -> None:
     with running("quorate") as member:

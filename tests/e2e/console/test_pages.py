@@ -23,7 +23,7 @@ from tests.support.oracle import Member, running
 from tests.support.ports import free_port
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 MEMBER_FLAGS = ["--unsafe-no-fsync"]  # after a few slow fsyncs, the overview would keep showing a warning
 
@@ -35,6 +35,7 @@ def edit(page: Browser, key: str) -> None:
     page.until("document.activeElement.matches('textarea')")
 
 
+@pytest.mark.tier("release")
 def test_a_browser_without_a_session_gets_instructions(browser: Browser, member: Member) -> None:
     with console(member.endpoint) as other:
         browser.open(f"http://127.0.0.1:{other.port}/#/keys")
@@ -45,6 +46,7 @@ def test_a_browser_without_a_session_gets_instructions(browser: Browser, member:
         assert "read-only" in browser.run("document.querySelector('nav').innerText")
 
 
+@pytest.mark.tier("release")
 def test_redirect_file_opened_in_the_browser_starts_a_session(
     browser: Browser, member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -57,6 +59,7 @@ def test_redirect_file_opened_in_the_browser_starts_a_session(
         browser.until("document.querySelector('main h1')")
 
 
+@pytest.mark.tier("release")
 def test_open_delete_dialog_does_not_act_on_a_new_console_at_the_same_address(browser: Browser) -> None:
     """A dialog left open from an earlier console process must not delete keys through a new console process.
 
@@ -97,6 +100,7 @@ def test_overview_shows_cluster_health(page: Browser) -> None:
     assert "1 member" in page.run(TEXT)
 
 
+@pytest.mark.tier("release")
 def test_overview_names_what_was_not_checked(browser: Browser, member: Member) -> None:
     absent = f"127.0.0.1:{free_port()}"
     with console(f"{member.endpoint},{absent}") as served:
@@ -105,6 +109,7 @@ def test_overview_names_what_was_not_checked(browser: Browser, member: Member) -
         assert browser.run("document.querySelector('h1').innerText") == "Check incomplete"
 
 
+@pytest.mark.tier("release")
 def test_charts_have_axes_and_hovering_does_not_shift_the_layout(page: Browser) -> None:
     navigate(page, "#/overview")
     database = "document.querySelector('svg[aria-label=\"Database in use\"]')"
@@ -157,6 +162,7 @@ def test_audit_and_clients_pages_explain_why_they_are_unavailable(page: Browser,
         page.until(f"{TEXT}.includes({text if member.kind == 'quorate' else 'This page needs Quorate members'!r})")
 
 
+@pytest.mark.tier("release")
 def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None:
     with cluster(["quorate"] * 3) as made, console(made.members[0].endpoint) as served:
         made.members[2].kill()
@@ -166,6 +172,7 @@ def test_a_finding_shows_its_check_and_runbook_command(browser: Browser) -> None
         assert f"quorate doctor --explain {check}" in browser.run(TEXT)
 
 
+@pytest.mark.tier("release")
 def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None:
     banner = "document.querySelector('.outage').innerText"
     with cluster(["quorate"] * 3) as made:
@@ -241,6 +248,7 @@ def test_search_finds_keys_by_substring_and_by_prefix(page: Browser, client: Blo
     page.until(f"{TEXT}.includes('/shop/7/mail') && !{TEXT}.includes('Cart')")
 
 
+@pytest.mark.tier("release")
 def test_html_in_keys_and_values_is_shown_as_text(page: Browser, client: BlockingClient) -> None:
     key = f"/{HTML}/{HTML}"
     client.put(key, HTML)
@@ -331,6 +339,7 @@ def test_review_of_one_line_json_shows_every_change_and_saves_the_typed_text(
     assert client.range("/k").kvs[0].value == typed.encode()
 
 
+@pytest.mark.tier("release")
 def test_double_click_does_not_confirm_an_unreviewed_change(page: Browser, client: BlockingClient) -> None:
     client.put("/k", "1\n" * 9)
     edit(page, "/k")
@@ -405,6 +414,7 @@ def test_deletion_is_previewed_and_can_be_undone(page: Browser, client: Blocking
     assert [pair.value for pair in client.range("/d/", prefix=True).kvs] == [b"0", b"1", b"2"]
 
 
+@pytest.mark.tier("release")
 def test_deletions_can_be_undone_later(page: Browser, client: BlockingClient) -> None:
     lease = client.lease_grant(100).ID
     client.put("/d/lock", "", lease=lease)
@@ -462,6 +472,7 @@ def test_invalid_session_key_in_the_url_does_not_end_the_session(page: Browser) 
     page.until("document.querySelector('main h1')")
 
 
+@pytest.mark.tier("release")
 def test_restoring_an_old_value_reports_a_concurrent_write_and_can_be_retried(
     page: Browser, client: BlockingClient
 ) -> None:
@@ -496,6 +507,7 @@ def test_delete_preview_is_shown_again_after_a_concurrent_write(page: Browser, c
     page.until(f"{TEXT}.includes('0 keys under this prefix') || {TEXT}.includes('No keys yet')")
 
 
+@pytest.mark.tier("release")
 def test_deletion_whose_response_was_lost_can_be_undone(browser: Browser) -> None:
     """The request times out without quorum, but the deletion is applied when quorum returns."""
     with cluster(["quorate"] * 3) as made, BlockingClient([each.endpoint for each in made.members]) as client:
@@ -578,6 +590,7 @@ def test_highlighted_yaml_field_names_exclude_preceding_blank_lines(page: Browse
     assert "    c:" in names
 
 
+@pytest.mark.tier("release")
 def test_value_with_66_000_lines_is_rendered(page: Browser, client: BlockingClient) -> None:
     """JavaScript limits the number of arguments of a call, so the page must not pass one argument per line."""
     client.put("/many", "a:\n" * 66_000)
@@ -608,6 +621,7 @@ def test_key_can_be_created_under_a_prefix_that_is_not_utf8(page: Browser, clien
     assert [pair.key for pair in client.range("/level", prefix=True).kvs] == [b"/level\xff/a", b"/level\xff/b:c"]
 
 
+@pytest.mark.tier("release")
 def test_pages_and_actions_report_an_unresponsive_cluster(browser: Browser) -> None:
     with running("quorate") as member, console(member.endpoint, "--write") as served:
         browser.open(served.next_address())
@@ -634,6 +648,7 @@ def test_keys_read_without_quorum_are_shown_with_a_warning(browser: Browser) -> 
         browser.until(f"{TEXT}.includes('/a') && {TEXT}.includes('No response from a quorum')")
 
 
+@pytest.mark.tier("release")
 def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Browser) -> None:
     """Through `kubectl port-forward`, the console can reach only one member, although the other members are running."""
     with cluster(["quorate"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
@@ -733,7 +748,7 @@ def test_live_page_shows_changes_under_its_prefix(page: Browser, client: Blockin
     assert "/other" not in page.run(TEXT)
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_live_page_resumes_after_an_outage(browser: Browser, kind: str) -> None:
     with cluster([kind] * 3) as made:
@@ -812,6 +827,7 @@ def test_members_table_fits_the_window_without_scrolling(page: Browser, served: 
         page.size(1280, 800)
 
 
+@pytest.mark.tier("release")
 def test_signing_in_switches_the_user_and_the_visible_keys_in_all_tabs(
     page: Browser, client: BlockingClient, member: Member
 ) -> None:

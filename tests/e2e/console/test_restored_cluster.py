@@ -10,6 +10,7 @@ import pytest
 from quorate.client import BlockingClient
 from tests.e2e.console.serving import console
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -26,8 +27,8 @@ def restore(member: Member, backup: Path) -> None:
     member.start()
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_delete_and_undo_prepared_before_a_restore_are_refused_after_it(kind: str, tmp_path: Path) -> None:
     """The delete and the undo are refused even after the restored cluster's Raft log has regrown to its old length.
 

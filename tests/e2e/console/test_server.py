@@ -57,6 +57,7 @@ def test_api_requires_both_the_cookie_and_the_session_key(served: Console) -> No
         assert (status, response["locked"]) == (401, True)
 
 
+@pytest.mark.tier("ci")
 def test_idle_unauthenticated_connections_do_not_lock_out_a_session(served: Console) -> None:
     """The oldest unauthenticated connections are closed, and a signed-in browser keeps its connection."""
     start = f"GET /api/session HTTP/1.1\r\nHost: localhost:{served.port}\r\nCookie: {served.cookie}\r\n".encode()
@@ -364,7 +365,7 @@ def test_live_feed_catches_up_and_reports_compacted_changes_as_lost(served: Cons
     assert catch_up() == (["changed"], True)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
     """The cluster's revision decreases when the cluster is restored from a backup."""
     with running("quorate") as member, console(member.endpoint) as served:
@@ -443,6 +444,7 @@ def test_console_keeps_serving_after_its_stdout_is_closed(member: Member) -> Non
         assert served.get("session")["write"] is False
 
 
+@pytest.mark.tier("ci")
 def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_path: Path) -> None:
     """The sign-in token is passed in a file, because every local user can see the browser's command line.
 
@@ -540,7 +542,7 @@ def test_earlier_value_of_a_key_can_be_restored(served: Console, client: Blockin
     assert found.value == b"\x00one"
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_users_see_what_the_cluster_permits_them_to_read(member: Member, client: BlockingClient) -> None:
     client.put("/app/x", "1")
     client.put("/other/y", "2")

@@ -27,7 +27,7 @@ def is_served(port: int) -> bool:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
     """The member advertises an unreachable client URL, to check that the console does not connect through that URL."""
     flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
@@ -51,7 +51,7 @@ def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
         member.close()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_killed_console_is_restarted() -> None:
     """The member must restart its console process, which may be killed for using too much memory on a large value."""
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
@@ -67,7 +67,7 @@ def test_killed_console_is_restarted() -> None:
         member.close()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_console_imports_no_module_from_the_working_directory() -> None:
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
@@ -77,7 +77,7 @@ def test_console_imports_no_module_from_the_working_directory() -> None:
         member.close()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_member_prints_the_console_url_on_a_terminal(tmp_path: Path) -> None:
     """The URL contains the sign-in token. Printing it is safe: the user who started the member can read its data."""
     client, peer = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]

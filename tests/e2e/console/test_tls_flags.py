@@ -93,7 +93,7 @@ def test_a_chain_with_a_short_key_loads_if_no_suite_is_for_tls_1_2(tmp_path: Pat
     assert accepted_by_site(pair, cipher_suites=["TLS_AES_128_GCM_SHA256"]) == [TLS13]
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_member_passes_the_flags_to_its_console(tmp_path: Path) -> None:
     flags = ["--listen-console-url=https://127.0.0.1:0", "--tls-max-version=TLS1.2", f"--cipher-suites={GO_AES128}"]

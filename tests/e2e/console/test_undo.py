@@ -19,6 +19,7 @@ from quorate.console.change import Deletion
 from quorate.console.past import Past
 from quorate.testing import EmbeddedMember
 from tests.support.oracle import running
+from tests.support.tiers import BOTH_KINDS
 
 PREFIX_RANGES = [(b"/d/", b"/d0")]  # all keys with the prefix /d/
 
@@ -31,7 +32,7 @@ def with_client(endpoint: str, action: Callable[[Client], Awaitable[Any]]) -> An
     return asyncio.run(run())
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.6"])
 def test_revision_of_a_deletion_is_found_from_the_keys_it_deleted(kind: str) -> None:
     """If another client deleted one of the keys earlier, the console must not mistake that deletion for its own."""
@@ -100,8 +101,8 @@ def test_deletion_is_found_until_its_revision_is_compacted(etcd: EmbeddedMember)
             with_client(etcd.endpoint, lambda client: change.find(client, deletion))
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_undo_skips_only_keys_that_share_a_lease_with_forbidden_keys(kind: str) -> None:
     """The test uses two leases: one also holds a key that the user may not read, the other a key it may not write."""
     with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
@@ -239,8 +240,8 @@ def test_concurrent_undos_restore_each_key_once(etcd: EmbeddedMember) -> None:
     assert deletion.written == 250
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize("limit", ["--max-request-bytes=262144", "--max-txn-ops=32"])
 def test_undo_works_with_low_request_size_and_txn_limits(kind: str, limit: str) -> None:
     with running(kind, flags=[limit]) as member, BlockingClient(member.endpoint) as client:
@@ -257,8 +258,8 @@ def test_undo_works_with_low_request_size_and_txn_limits(kind: str, limit: str) 
         assert client.range("/d/", prefix=True, count_only=True).count == 40
 
 
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_undo_skips_only_a_key_that_is_too_large_for_a_transaction(kind: str) -> None:
     with running(kind, flags=["--max-request-bytes=10000"]) as member, BlockingClient(member.endpoint) as client:
         client.put("/d/" + 6000 * "x", "")

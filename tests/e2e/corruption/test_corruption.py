@@ -24,11 +24,10 @@ from tests.e2e.corruption.cases import (
 from tests.e2e.corruption.directories import DB, Files, base, intact_dump, start
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.node import Node
-from tests.support.tiers import slow
 
 CASES = 60  # corruption cases for each seed
 KINDS = ("young", "old", "received", "upstream")
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -38,7 +37,10 @@ def test_member_starts_on_intact_data_directory(kind: str) -> None:
     assert len(outcome.dump["live"]) > 20
 
 
-@pytest.mark.parametrize("seed", [1, 2, *slow(3, 4, 5, 6)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    "seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.tier("release")) for seed in range(3, 7))]
+)
 def test_file_corruption_never_silently_yields_wrong_data(seed: int) -> None:
     bad: list[str] = []
     seen: set[str] = set()

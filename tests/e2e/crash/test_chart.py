@@ -17,6 +17,7 @@ from tests.e2e.crash.checks import check
 from tests.e2e.crash.harness import ChartRun, Step, make_chart_plan, run
 
 
+@pytest.mark.tier("ci")
 def test_values_turn_on_the_features_under_test() -> None:
     settings = chart_settings()
     for name in (
@@ -41,8 +42,7 @@ def test_plan_is_determined_by_seed_and_has_every_fault_alone_or_in_a_survivable
     assert max(sum(fault in group for fault in faults) for faults in steps for group in (NETWORK, VOLUME)) == 1
 
 
-@pytest.mark.slow
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_cluster_heals_from_two_faults_and_its_restore_equals_it() -> None:
     plan = [Step(Combination((partition, kill)), False, 10), Step(Combination((partition, lose_volume)), False, 20)]
@@ -57,7 +57,7 @@ def started() -> Iterator[ChartRun]:
         yield result
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_step_fails_if_an_acknowledged_write_is_lost(started: ChartRun) -> None:
     def revert_all_volumes(fleet: ChartFleet, _: Pod) -> Iterator[None]:
@@ -77,7 +77,7 @@ def test_step_fails_if_an_acknowledged_write_is_lost(started: ChartRun) -> None:
         started.disturb(1, Step(Combination((revert_all_volumes,)), quiet=True, seed=1))
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_healing_check_fails_if_a_member_needs_an_operator(started: ChartRun) -> None:
     fleet, pod = started.fleet, started.fleet.members[0]
@@ -88,8 +88,7 @@ def test_healing_check_fails_if_a_member_needs_an_operator(started: ChartRun) ->
         wait_until_healed(fleet, started.history, limit_s=1)
 
 
-@pytest.mark.slow
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_restore_check_fails_if_the_archive_lacks_writes(started: ChartRun, tmp_path: Path) -> None:
     fleet = started.fleet

@@ -22,14 +22,14 @@ SHORT_RUN_DISTURBANCES = (
 )
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_single_member_loses_no_acknowledged_write_when_killed() -> None:
     result = run(Run(Fleet("quorate", 1, 1)), make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
     assert result.history.acknowledged > 100
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_three_members_lose_no_acknowledged_write_under_faults_and_membership_changes() -> None:
     plan = make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES)

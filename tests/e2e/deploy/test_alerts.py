@@ -23,6 +23,8 @@ from tests.support.ports import free_port
 from tests.support.rpc import Client
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.tier("ci")
+
 CASES = yaml.safe_load(Path(__file__).with_name("alert_cases.yaml").read_text())
 JOB = "etcd/ns/app-etcd"  # as the chart names it
 SOURCES = ["file", "chart"]
@@ -103,7 +105,7 @@ def comparable(name, labels):
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 def test_a_member_exports_every_series_of_the_cases(tmp_path):
     cases = [case for outcomes in CASES.values() for named in outcomes.values() for case in named.values()]
     missing = {comparable(*name_and_labels(series)) for case in cases for series in case["series"]} - {("up",)}

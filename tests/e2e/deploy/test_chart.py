@@ -13,7 +13,7 @@ from tests.e2e.deploy.chart_values import EVERYTHING, PARENTS, VARIANTS
 from tests.e2e.deploy.helm import CHART, built_in, helm, notes, pod, render, spec, variables
 from tests.support.oracle import ROOT
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("ci")
 
 
 @pytest.mark.parametrize("name", VARIANTS)

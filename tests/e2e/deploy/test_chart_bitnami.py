@@ -10,7 +10,7 @@ import yaml
 from tests.e2e.deploy.chart_values import OBEYED
 from tests.e2e.deploy.helm import CHART, evaluate, helm, notes, pod, render, spec
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("ci")
 
 OPENSHIFT = "--api-versions=security.openshift.io/v1"
 

@@ -46,12 +46,12 @@ def failed_rules(objects):
     return " ".join(rule for rule, holds in rules.items() if not holds)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_the_values_meet_all_rules():
     assert failed_rules(render(CIS)) == ""
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_other_values_fail_the_rules():
     automatic = "auth: {peer: &auto {secureTransport: true, useAutoTLS: true}, client: *auto}"
     assert failed_rules(render()) == "2.1 2.2 2.4 2.5 2.7"
@@ -72,7 +72,7 @@ def is_served(port, ca, pair):
             return False
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_members_form_a_cluster_and_admit_only_certificates_from_their_ca(tmp_path):
     secret = Certificates(tmp_path, CIS)

@@ -9,7 +9,7 @@ import yaml
 from tests.e2e.deploy.chart_values import VARIANTS
 from tests.e2e.deploy.helm import CHART, evaluate, helm, pod, render, variables
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("ci")
 
 SCHEMA = json.loads((CHART / "values.schema.json").read_text())
 WRONG = {

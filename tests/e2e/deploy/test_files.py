@@ -51,6 +51,7 @@ def test_static_pod_sets_only_supported_flags() -> None:
     assert_flags_are_supported(set(flags.values))
 
 
+@pytest.mark.tier("ci")
 def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Path) -> None:
     for line in (DEPLOY / "container" / "Containerfile").read_text().splitlines():
         if line.startswith("COPY ") and "--from" not in line:
@@ -97,6 +98,7 @@ def start_script(volume: Path, existing: str, command: str) -> subprocess.Comple
     return subprocess.run(command, shell=True, cwd=volume, env=env, capture_output=True, text=True, check=True)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("existing", "command", "links"),
     [
@@ -131,6 +133,7 @@ def test_start_script_warns_about_two_data_directories_and_does_not_switch(tmp_p
     assert "both hold a member's data" in done.stderr
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
 @pytest.mark.parametrize("kind", ["ecdsa:256", "rsa:2048"])
 def test_certs_command_writes_valid_certificates_with_safe_file_modes(tmp_path: Path, layout: str, kind: str) -> None:
@@ -225,6 +228,7 @@ def test_certs_command_refuses_a_ca_without_its_key(tmp_path: Path) -> None:
         make(parse(["--dir", str(tmp_path), "m1"]))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     "args",
     [["--expiry=5y", "m1"], ["--client-cn=", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]],

@@ -24,7 +24,7 @@ from tests.support.cluster import QUICK_RECONNECT, Cluster
 from tests.support.oracle import Member, close_all, quorate_command, upstream_binary
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 _READY_S = 60
 
@@ -192,6 +192,7 @@ def start_as_systemd(members: list[DeployedMember], notify: Path) -> None:
         member.wait_ready()
 
 
+@pytest.mark.tier("release")
 def test_members_with_systemd_settings_notify_readiness_and_lose_no_write_in_a_rolling_restart(
     tmp_path: Path, members: list[DeployedMember]
 ) -> None:

@@ -15,13 +15,18 @@ import pytest
 from quorate.client import BlockingClient
 from tests.support.oracle import ROOT, Member
 
-pytestmark = [pytest.mark.process, pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")]
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd"),
+    pytest.mark.tier("ci"),
+]
 
 LAUNCHER = [sys.executable, "-I", str(Path(__file__).with_name("syscall_filter.py"))]
 FILTER = " ".join(re.findall(r"^SystemCallFilter=(.*)", (ROOT / "deploy/systemd/etcd.service").read_text(), re.M))
 OLD_FILTER = "@system-service"  # of 0.2.0, whose unit upgraders keep
 
 
+@pytest.mark.tier("release")
 def test_disk_tests_pass_under_the_filter(tmp_path):
     tests = ["-m", "pytest", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", "tests/unit/storage/test_os_disk.py"]
     done = subprocess.run([*LAUNCHER, "kill", FILTER, sys.executable, *tests], cwd=ROOT, timeout=200, check=False)

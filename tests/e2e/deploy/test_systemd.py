@@ -21,7 +21,7 @@ from tests.support.internal_errors import check_output
 from tests.support.oracle import ROOT, upstream_release
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 HOSTS = {f"etcd{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 CLIENT_URLS = [f"https://{name}:2379" for name in HOSTS]
@@ -128,7 +128,6 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
     assert run_as_operator(third, "etcdctl get --prefix '' --keys-only").split() == ["saved"]
 
 
-@pytest.mark.oracle
 def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
     """The members initially run Quorate, so the test first rolls back to upstream etcd and then migrates to Quorate."""
     etcd = upstream_release("3.6", "etcd")

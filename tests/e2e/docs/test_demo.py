@@ -14,7 +14,7 @@ from tests.support.log_follower import following
 from tests.support.oracle import ROOT, environment
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def processes_in(folder):
@@ -63,6 +63,7 @@ def test_interrupted_demo_stops_its_members_and_deletes_their_data(demo, tmp_pat
     assert "All checks passed" not in finish(demo, tmp_path)
 
 
+@pytest.mark.tier("release")
 def test_demo_fails_and_shows_the_logs_if_a_member_exits(demo, tmp_path):
     os.kill(until(lambda: processes_in(tmp_path))[0], signal.SIGKILL)
     output = finish(demo, tmp_path)

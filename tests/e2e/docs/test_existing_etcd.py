@@ -16,7 +16,7 @@ from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE, environment, run, start_process
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 PAGE = "start/existing-etcd.md"
 POLLS = {"Status", "MemberList", "Range", "LeaseLeases"}
@@ -108,6 +108,7 @@ def test_backup_only_reads_and_adds_no_raft_entries_to_an_idle_cluster(etcd, tmp
         assert_sample(shell(etcd, verify, tmp_path), "Back up continuously", PAGE)
 
 
+@pytest.mark.tier("release")
 def test_reader_of_a_prefix_can_use_all_tools_except_the_backup(tmp_path):
     with cluster(["upstream"] * 2, ["--bcrypt-cost=4"]) as etcd:  # its own, because users change what doctor reads
         for command in (

@@ -28,7 +28,7 @@ from tests.e2e.docs.lab import (
 from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 # Sections of the manual, as a heading and a page.
 NOSPACE = "Recover from NOSPACE", "recover/nospace.md"

@@ -7,7 +7,7 @@ from tests.e2e.docs.lab import READ, healthy_count, start
 from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import upstream_release
 
-pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
@@ -49,7 +49,7 @@ def roll_back(lab):
             assert_sample(output, "Roll back", ROLLBACK, index)
 
 
-@pytest.mark.parametrize("release", ["3.7", "3.6", pytest.param("3.5", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("release", ["3.7", "3.6", pytest.param("3.5", marks=pytest.mark.tier("release"))])
 def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release):
     lab = unstarted
     start_upstream(lab, release)
@@ -74,6 +74,7 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release
     assert lab.run(READ) == "yes\n"
 
 
+@pytest.mark.tier("release")
 def test_cluster_migrates_from_etcd_3_4_to_quorate(unstarted):
     lab = unstarted
     start_upstream(lab, "3.4")

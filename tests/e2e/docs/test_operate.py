@@ -11,7 +11,7 @@ from tests.e2e.docs.samples import assert_sample, unprinted
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 SLOW, KEYS = "operate/slow-requests.md", "operate/keys.md"
 # With this threshold, a list of a few megabytes is slow on any machine.

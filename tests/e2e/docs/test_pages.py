@@ -38,7 +38,7 @@ def execute(block: Block, endpoint: str, folder: Path, monkeypatch: pytest.Monke
     exec(code, {"__name__": "page"})
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_the_api_reference_is_current() -> None:
     subprocess.run([sys.executable, "tools/gen_client_doc.py", "--check"], cwd=ROOT, check=True)
 
@@ -92,7 +92,7 @@ def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester) 
     done.assert_outcomes(passed=block.text.count("def test_"))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_all_examples_pass_strict_mypy(tmp_path: Path) -> None:
     for number, block in enumerate(EXAMPLES):
         (tmp_path / f"block_{number}.py").write_text(block.text)

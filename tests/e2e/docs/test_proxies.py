@@ -9,7 +9,7 @@ from tests.e2e.proxy.commands import Proxy
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, run
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 SECTION = ("Run a proxy or a gateway", "deploy/proxies.md")
 GRPC_PROXY, REQUESTS, GATEWAY = commands(*SECTION)

@@ -7,7 +7,7 @@ from tests.e2e.docs.lab import HEALTH, MEMBERS, documented_paths, healthy_count,
 from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 PAGE = "recover/standby.md"
 STANDBY = ("etcd4", "etcd5", "etcd6")

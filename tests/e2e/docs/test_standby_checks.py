@@ -18,10 +18,10 @@ from tests.support.cluster import NO_RECONFIG_CHECK, cluster
 from tests.support.doctor import doctor
 from tests.support.oracle import ROOT, run, upstream_binary
 from tests.support.ports import free_port
-from tests.support.tiers import slow
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 DOCTOR = [("Check a cluster that has a learner", "recover/standby.md"), ("Ignore a finding", "operate/diagnostics.md")]
 ON_HOST = f"""
@@ -51,7 +51,7 @@ def health_checks(voters):
     ]
 
 
-@pytest.mark.parametrize("upstream_etcdctl", [True, *slow(False)])
+@pytest.mark.parametrize("upstream_etcdctl", [True, pytest.param(False, marks=pytest.mark.tier("release"))])
 def test_health_checks_accept_a_standby_but_not_a_failed_voter(upstream_etcdctl):
     folder = Path(upstream_binary("etcdctl") if upstream_etcdctl else sys.executable).parent
     with cluster(["quorate"] * 3, [NO_RECONFIG_CHECK]) as made:
@@ -79,7 +79,7 @@ def test_health_checks_accept_a_standby_but_not_a_failed_voter(upstream_etcdctl)
             assert status == 1, output
 
 
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_doctor_accepts_a_standby_that_rejects_logins_until_it_is_down(kind):
     with cluster([kind], ["--bcrypt-cost=4"]) as made:
         voter, standby = made.members[0], made.join(kind, "--learner")

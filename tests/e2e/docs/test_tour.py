@@ -38,6 +38,7 @@ def test_python_example_prints_the_watched_value(capsys: pytest.CaptureFixture[s
     assert capsys.readouterr().out == "b'hello'\n"
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_tour_commands_print_their_documented_output(tmp_path: Path) -> None:
     commands = tour()

@@ -9,7 +9,7 @@ from tests.e2e.docs.lab import STOP, healthy_count
 from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 PAGE = "start/tutorial.md"
 

@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.operators.site import Site
 from tests.support.oracle import LONG_TIMEOUT_FLAGS
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 HOSTS = {f"node{number}": f"10.0.1.{number}" for number in (1, 2, 3)}
 CLUSTER = ",".join(f"{name}=https://{host}:2380" for name, host in HOSTS.items())

@@ -12,7 +12,7 @@ import pytest
 from quorate.cli.certs.command import make, parse
 from tests.e2e.operators.site import Site
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 NAME = "e1192523-1d5d-43fa-b0ed-80cfffed0de0"
 MANIFEST = [

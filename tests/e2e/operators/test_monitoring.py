@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.operators.site import Site
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.operators.site import Site, SiteMember
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 CLUSTER = "member1=http://10.0.0.1:2380,member2=http://10.0.0.2:2380,member3=http://10.0.0.3:2380"
 

@@ -12,7 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.e2e.operators.site import READY_S, Site
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 CLUSTER = ",".join(f"master0{number}=https://192.168.100.20{number - 1}:2380" for number in (1, 2, 3))
 

@@ -34,6 +34,7 @@ from tests.support.certificates import Authority
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
+from tests.support.tiers import BOTH_KINDS
 from tests.support.tls_members import tls_cluster, tls_member
 
 PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
@@ -160,6 +161,7 @@ def test_shared_advertised_url_is_used_only_if_no_given_endpoint_is_left() -> No
     assert found == {1: "http://a:1", 2: "http://shared:1", 3: "http://shared:1"}
 
 
+@pytest.mark.tier("ci")
 def test_two_addresses_of_one_member_are_not_reported_as_two_clusters(etcd: EmbeddedMember) -> None:
     state = asyncio.run(fetch_state(Access([etcd.endpoint, f"http://{etcd.endpoint.rpartition('/')[2]}/"])))
     (member,), (other,) = state.members, state.others
@@ -171,8 +173,8 @@ def test_two_addresses_of_one_member_are_not_reported_as_two_clusters(etcd: Embe
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Path) -> None:
     """The client connects through a load balancer that terminates TLS, but the member advertises a plaintext URL."""
     authority = Authority(tmp_path)
@@ -235,8 +237,8 @@ def test_credentials_go_only_to_urls_as_secure_as_the_given_endpoints(
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
     """In its member list, the gRPC proxy reports itself as the only member of the cluster."""
     with running("quorate") as member:
@@ -265,7 +267,7 @@ def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_port_is_open_if_no_certificate_is_required_from_clients(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -282,7 +284,7 @@ def test_port_is_open_if_no_certificate_is_required_from_clients(kind: str, tmp_
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_probe_reads_the_certificates_of_the_client_and_peer_ports(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -297,7 +299,7 @@ def test_probe_reads_the_certificates_of_the_client_and_peer_ports(kind: str, tm
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_doctor_reports_an_intermediate_ca_that_expires_before_its_leaf(kind: str, tmp_path: Path) -> None:
     root = Authority(tmp_path / "root", "root")
@@ -313,8 +315,7 @@ def test_doctor_reports_an_intermediate_ca_that_expires_before_its_leaf(kind: st
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_doctor_names_an_expired_peer_ca_and_an_expired_client_certificate(tmp_path: Path) -> None:
     authority, expired = Authority(tmp_path), timedelta(minutes=-1)
     server, client = authority.issue("server", "etcd"), authority.issue("client", "client")

@@ -108,7 +108,7 @@ def node() -> Iterator[Member]:
         yield member
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_stalled_watchers_and_repeated_large_ranges_are_reported_with_their_client(node: Member) -> None:
     fill(node, "/big/")
     for _ in range(3):
@@ -148,7 +148,7 @@ def test_stalled_watchers_and_repeated_large_ranges_are_reported_with_their_clie
     assert 'prefix "/big/"' in text
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Member) -> None:
     def ranged(name: str, **options: Any) -> pb.RangeRequest:
         return pb.RangeRequest(key=f"/size-{name}".encode(), range_end=b"/size0", **options)
@@ -187,7 +187,7 @@ def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Memb
             assert too_long["response"] == f"size:{stats['response size']}", name
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_slow_request_report_splits_total_time_into_phases_and_omits_stored_values(node: Member) -> None:
     # The member records only a limited number of slow requests per second, and an earlier test may have reached that
     # limit. Repeat the requests until they are recorded.
@@ -214,7 +214,7 @@ def test_slow_request_report_splits_total_time_into_phases_and_omits_stored_valu
     assert 'KV/Range prefix "/\\x1b[2J/" from 127.0.0.1:' in text
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_client_list_is_limited_and_sorted(node: Member) -> None:
     host, _, port = node.endpoint.rpartition(":")
     with ExitStack() as stack:
@@ -231,7 +231,7 @@ def test_client_list_is_limited_and_sorted(node: Member) -> None:
     assert "use one of sent, received" in quorate(node, "clients", "--sort=size").stderr
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_only_root_sees_clients_and_their_users() -> None:
     with running("quorate", flags=[*ALL_SLOW, "--bcrypt-cost=4"]) as member:
         for args in ("user add root:r", "user grant-role root root", "user add app:a", "auth enable"):
@@ -248,8 +248,7 @@ def test_only_root_sees_clients_and_their_users() -> None:
     assert f"stalled watchers, heavy listers and limits: {NEEDS_ROOT}" in unknown
 
 
-@pytest.mark.oracle
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_clients_and_slow_commands_skip_the_upstream_members_of_a_mixed_cluster() -> None:
     with cluster(["quorate", "quorate", "upstream"], ALL_SLOW) as members:
         first, _, upstream = members.members
@@ -264,8 +263,7 @@ def test_clients_and_slow_commands_skip_the_upstream_members_of_a_mixed_cluster(
     assert min(put["consensusNanos"], put["fsyncNanos"]) > 0
 
 
-@pytest.mark.oracle
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_doctor_finds_stalled_watchers_and_large_ranges_in_upstream_metrics() -> None:
     with running("upstream") as member, ThreadPoolExecutor(1) as pool:
         refused = quorate(member, "slow")

@@ -57,7 +57,6 @@ from tests.e2e.ops.faults import (
     with_metrics,
     with_status,
 )
-from tests.support import tiers
 from tests.support.certificates import Authority
 from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
@@ -457,7 +456,7 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_initial_member_that_never_started_is_reported(kind: str) -> None:
     """A member listed in --initial-cluster has a name before its first start, so a name does not prove that it ran."""
@@ -475,6 +474,7 @@ def test_initial_member_that_never_started_is_reported(kind: str) -> None:
         made.close()
 
 
+@pytest.mark.tier("ci")
 def test_member_waiting_for_quorum_is_recognized() -> None:
     """A member waits for quorum at startup if, for example, only a minority restarts after a power failure."""
     with socket.create_server(("127.0.0.1", 0)) as port:
@@ -550,6 +550,7 @@ def test_member_with_a_hung_disk_does_not_count_toward_quorum() -> None:
     assert [each.check for each in run_checks(state)] == ["no-agreement"]
 
 
+@pytest.mark.tier("ci")
 def test_each_voter_is_asked_for_a_linearizable_read(etcd: EmbeddedMember) -> None:
     voters = [MemberState(etcd.endpoint), MemberState("http://127.0.0.1:1")]
     state = ClusterState(voters)
@@ -981,7 +982,7 @@ def test_control_characters_in_key_names_are_not_printed() -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -995,8 +996,8 @@ def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.7", *tiers.slow("3.5")])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", ["quorate", "3.7", pytest.param("3.5", marks=pytest.mark.tier("release"))])
 def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=1000000", "--strict-reconfig-check=false"]) as made:
         first = made.leader()
@@ -1038,7 +1039,7 @@ def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.6", "3.7"])
 def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(kind: str) -> None:
     # Doctor cannot reach these URLs, as happens when they are valid only inside a container. The second one counts as
@@ -1060,7 +1061,7 @@ def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_endpoints_of_two_clusters_are_reported(tmp_path: Path) -> None:
     """Both clusters' certificates expire soon, but only the first cluster is checked."""
     authority = Authority(tmp_path)
@@ -1079,7 +1080,7 @@ def test_endpoints_of_two_clusters_are_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_procedure_for_enabling_peer_tls_keeps_the_cluster_available(kind: str, tmp_path: Path) -> None:
     """Follow the procedure "Enable peer TLS" from the runbook of doctor's `open-peers` check."""

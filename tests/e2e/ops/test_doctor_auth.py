@@ -311,8 +311,7 @@ def tamper(member: Member, bucket: bytes, record: Role | User) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_jwt(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("s" * 32)
     flags = ["--bcrypt-cost=4", f"--auth-token=jwt,priv-key={tmp_path}/secret,sign-method=HS256"]
@@ -365,8 +364,7 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("is_learner", [False, True], ids=["voter", "learner"])
 def test_doctor_finds_another_auth_revision_on_a_member_that_it_cannot_log_in_to(is_learner: bool) -> None:
     with cluster(["quorate"] if is_learner else ["quorate", "upstream"], ["--bcrypt-cost=4"]) as made:

@@ -138,7 +138,7 @@ def test_missing_archive_and_archive_of_another_cluster_are_reported(tmp_path: P
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_command_reads_the_archive_of_an_agent(member: Member, tmp_path: Path) -> None:
     def findings(url: Path) -> list[str]:
         done = run(*QUORATE, f"--endpoints={member.endpoint}", "doctor", f"--backup-url={url}", "-w", "json")

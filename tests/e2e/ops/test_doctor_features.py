@@ -18,6 +18,7 @@ from tests.e2e.backup.members import RESTORE, put, wait_archived
 from tests.e2e.console.serving import console
 from tests.support.doctor import HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import Member, running
+from tests.support.tiers import BOTH_KINDS
 
 OLD = 'quorate_info{version="0.4.0"} 1\n'
 AGENT = "quorate_backup_last_upload_timestamp_seconds 1\nquorate_backup_active 1\n"
@@ -108,7 +109,7 @@ def test_only_a_recent_restore_is_mentioned(age_s, is_recent):
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_plain_member_has_everything_off(kind):
     with running(kind) as member:
         printed = doctor(member).stdout
@@ -127,7 +128,7 @@ def test_member_is_asked_about_autopilot_if_its_metrics_are_unreadable(monkeypat
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_automatic_restore_is_reported_after_a_restart(tmp_path):
     flags = [f"--backup-url={tmp_path}", RESTORE, "--autopilot", "--auto-membership"]
     with closing(Member("quorate", flags=flags)) as member:

@@ -18,7 +18,7 @@ from tests.support.cluster import Cluster, cluster
 from tests.support.tls_members import tls_cluster
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @contextmanager
@@ -52,6 +52,7 @@ def test_slow_login_is_not_taken_for_lost_quorum(tmp_path: Path, tls: bool) -> N
         assert "quorate recover" not in text
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("tls", [False, True])
 def test_lost_quorum_is_reported_although_the_login_fails(tmp_path: Path, tls: bool) -> None:
     with with_auth(tmp_path, 2, tls, []) as (made, access):

@@ -23,6 +23,7 @@ from quorate.proto import rpc_pb2 as pb
 from tests.support.doctor import healthy
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 
 
 def texts(state: ClusterState) -> list[str]:
@@ -40,8 +41,9 @@ def _start(*members: Member) -> None:
         member.wait_healthy()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize("alike", [False, True])
 def test_members_restored_without_member_flags_are_three_sides(kind: str, alike: bool, tmp_path: Path) -> None:
     """Members that are `alike` have the same name and advertised URL, and serve no metrics on the client port."""
@@ -75,6 +77,7 @@ def test_members_restored_without_member_flags_are_three_sides(kind: str, alike:
         check([1, 6, 11], compare=False)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.process
 def test_copy_of_a_cluster_is_one_side_with_all_its_members() -> None:
     with ExitStack() as cleanup:
@@ -112,6 +115,7 @@ def _restart_with_another_name(member: Member, sample: int) -> None:
         member.start()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.process
 @pytest.mark.parametrize("disturb", [_write, _restart_with_another_name])
 def test_member_that_changes_between_samples_is_not_its_own_twin(

@@ -47,7 +47,7 @@ def responses(lines: Iterable[str]) -> Iterator[dict[str, Any]]:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
     """A login needs quorum. After quorum loss, the operator must still see which members are running."""
@@ -69,7 +69,7 @@ def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.4", "3.6", "3.7"])
 def test_diagnostic_commands_work_with_a_jwt(kind: str, tmp_path: Path) -> None:
     with running(kind, flags=["--bcrypt-cost=4", option(tmp_path, "RS256")]) as member:
@@ -130,7 +130,7 @@ def run_all_diagnostics(member: Member) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.4", "3.5", "3.6", "3.7"])
 def test_diagnostics_write_no_raft_entries(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint) as client:
@@ -142,7 +142,7 @@ def test_diagnostics_write_no_raft_entries(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 def test_diagnostics_are_safe_during_an_upgrade_from_3_4() -> None:
     """The commands must not call AuthStatus while the cluster still has an etcd 3.4 member.
 

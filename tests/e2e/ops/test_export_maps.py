@@ -37,6 +37,7 @@ def read(text: str) -> dict[str, str]:
     return {key.decode(): value.decode() for key, value in read_export(text.encode()).values.items()}
 
 
+@pytest.mark.tier("ci")
 def test_export_import_and_export_give_the_same_file_for_any_bytes() -> None:
     rng = random.Random(1)
     for _ in range(400):

@@ -47,7 +47,7 @@ def test_diff_is_empty_only_for_equal_values(old: bytes, new: bytes, changed: li
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_history_returns_every_uncompacted_revision(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """After random puts, deletes and a compaction, the history equals what was written.

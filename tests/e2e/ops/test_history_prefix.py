@@ -11,12 +11,11 @@ import pytest
 from quorate.client import BlockingClient, ops
 from tests.e2e.cli.commands import output
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, running
-from tests.support.tiers import slow
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
-@pytest.mark.parametrize("kind", ["quorate", "3.7", *slow("3.5")])
+@pytest.mark.parametrize("kind", ["quorate", "3.7", pytest.param("3.5", marks=pytest.mark.tier("release"))])
 def test_changes_are_listed_and_the_suggested_command_undoes_the_deletions(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
 

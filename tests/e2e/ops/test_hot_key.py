@@ -10,7 +10,7 @@ from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import WATCHED_S, fetch_state
 from quorate.proto import rpc_pb2 as pb
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("ci")
 
 
 def test_hot_key_is_found_if_opening_the_watch_takes_longer_than_the_sample(etcd, monkeypatch):

@@ -216,7 +216,7 @@ def samples() -> Path:
     return Path(json.loads(done.stdout)["Dir"], "testdata/HEAD")
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_every_stored_kind_is_shown_as_kubernetes_itself_does(samples: Path) -> None:
     kinds = [file for file in sorted(samples.glob("*.pb")) if file.stem.rpartition(".")[2] not in NEVER_STORED]
     assert len(kinds) > 150

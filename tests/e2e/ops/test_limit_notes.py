@@ -83,7 +83,7 @@ def test_refused_connections_are_a_finding_and_also_a_case() -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_doctor_shows_what_a_member_has_refused_and_exits_with_zero() -> None:
     with running("quorate") as member, Client(member.endpoint) as client:
         # A busy or full test machine causes findings.

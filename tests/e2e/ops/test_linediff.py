@@ -94,6 +94,7 @@ def test_twice_as_many_changes_take_twice_the_time() -> None:
     assert compare(400) < 2.2 * compare(200)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("letters", ["ab", [str(number) for number in range(500)]])
 def test_diff_of_randomly_ordered_lines_takes_bounded_time(letters: Any) -> None:
     """Finding the shortest diff between randomly ordered lines would take quadratic time."""

@@ -13,7 +13,7 @@ from tests.e2e.backup.harness import backing_up
 from tests.e2e.cli.commands import run
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE, Member, running
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 def quorate(member: Member, *words: str, status: int = 0) -> tuple[str, str]:
@@ -29,6 +29,7 @@ def fill(client: BlockingClient) -> None:
     client.put("/other", "1")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_history_and_undo_suggest_a_prefix(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
@@ -58,6 +59,7 @@ def test_history_and_undo_suggest_a_prefix(kind: str) -> None:
         assert client.get("/app/a").value == b"1"
 
 
+@pytest.mark.tier("release")
 def test_an_archive_suggests_a_prefix_after_a_compaction(tmp_path: Path) -> None:
     with running("3.7") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         with backing_up(tmp_path / "archive", member.endpoint) as agent:

@@ -30,7 +30,7 @@ from tests.support.certificates import Authority
 from tests.support.cluster import cluster
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
-from tests.support.tiers import slow
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import pause
 
 
@@ -195,8 +195,8 @@ def test_single_bulk_load_does_not_count_as_growth() -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.7", *slow("3.5")])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", ["quorate", "3.7", pytest.param("3.5", marks=pytest.mark.tier("release"))])
 def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind: str) -> None:
     with cluster([kind] * 3) as made:
         first = made.leader()
@@ -247,8 +247,8 @@ def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_advertised_urls_are_used_instead_of_a_load_balancer(kind: str) -> None:
     """A load balancer may send each connection to a different member, whereas an advertised URL reaches one member."""
     with cluster([kind] * 3) as made:
@@ -266,8 +266,8 @@ def test_advertised_urls_are_used_instead_of_a_load_balancer(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_members_that_share_an_advertised_url_are_not_reported_as_down(
     kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

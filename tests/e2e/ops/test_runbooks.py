@@ -120,6 +120,7 @@ def test_every_alert_is_defined_once_and_has_a_runbook() -> None:
         assert page.count(f"\n### {rule['alert']}\n") == 1
 
 
+@pytest.mark.tier("ci")
 def test_generated_runbooks_and_procedures_are_current_and_documented_metrics_exist() -> None:
     done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
     assert (done.returncode, done.stderr) == (0, "")

@@ -25,6 +25,7 @@ from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
 from tests.support.in_process import etcdctl
 from tests.support.oracle import Member, running
+from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import until
 
 KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0, 100), max_size=30)
@@ -149,8 +150,8 @@ def live_usage(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_measured_usage_matches_the_written_data(kind: str) -> None:
     """The measured usage must match the written data after random writes, after compactions and after a restart."""
     rng = random.Random(3)
@@ -239,6 +240,7 @@ def test_small_database_is_read_in_few_pages() -> None:
     assert len(member.pages) < 30
 
 
+@pytest.mark.tier("ci")
 def test_large_database_is_read_in_small_pages_of_narrow_ranges() -> None:
     """Pages must stay small, because large values may follow many small ones.
 
@@ -290,7 +292,7 @@ def test_each_key_is_read_once(sizes: dict[bytes, int], prefix: bytes) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_every_page_of_large_values_stays_near_the_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     pages = []
 
@@ -315,8 +317,8 @@ def test_every_page_of_large_values_stays_near_the_size_limit(monkeypatch: pytes
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_du_lists_kubernetes_resource_prefixes(kind: str) -> None:
     with running(kind) as member:
         for key in ("/registry/pods/shop/a", "/registry/leases/shop/b", "compact_rev_key"):
@@ -351,8 +353,8 @@ FULL = {
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_du_prints_usage_as_a_table_and_as_json(kind: str) -> None:
     """Upstream etcd does not report the size of old revisions.
 

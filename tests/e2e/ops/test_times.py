@@ -22,6 +22,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.insight_pb2 import TimesOfResponse
 from tests.support.in_process import etcdctl
 from tests.support.oracle import running
+from tests.support.tiers import BOTH_KINDS
 
 NOW = datetime(2026, 6, 2, 12, 30, 5).astimezone()
 MINUTE, SECOND = [timedelta(seconds=length, microseconds=-1) for length in (60, 1)]
@@ -110,8 +111,8 @@ def test_invalid_time_is_rejected(text: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
     """A Kubernetes Lease object is renewed every 10 seconds, with other writes in between."""
 
@@ -149,7 +150,7 @@ def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_stale_kubernetes_lease_is_not_used_to_date_revisions() -> None:
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -179,7 +180,7 @@ def test_stale_kubernetes_lease_is_not_used_to_date_revisions() -> None:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> None:
     """The Kubernetes node with the wrong clock must be ignored even if it was the last to renew its Lease.
 
@@ -214,7 +215,7 @@ def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> N
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
     with running("quorate") as member:
         time.sleep(1.5)
@@ -239,7 +240,7 @@ def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     """From this host, the member's advertised URL leads to another cluster."""
 
@@ -313,8 +314,8 @@ def test_times_of_many_revisions_are_requested_in_batches(monkeypatch: pytest.Mo
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_history_works_without_permission_to_read_leases(kind: str) -> None:
     """Without recorded write times, `history` tries to date revisions from Kubernetes' Lease objects.
 

@@ -30,7 +30,6 @@ from quorate.proto.kv_pb2 import Event, KeyValue
 from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, environment
 from tests.support.terminal import Terminal
-from tests.support.tiers import slow
 
 TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 RESTORE_SCREEN = b"\x1b[?25h\x1b[?1049l"  # shows the cursor and leaves the alternate screen
@@ -116,6 +115,7 @@ READINGS = st.builds(
 )
 
 
+@pytest.mark.tier("ci")
 @given(st.lists(READINGS, max_size=7), st.integers(1, 200), st.integers(1, 60))
 def test_output_fits_any_terminal_size(members: list[Reading], columns: int, rows: int) -> None:
     moments = [Moment(1e9 + number, tuple(members)) for number in range(3)]
@@ -217,7 +217,7 @@ def top(member: Member, *args: str, **env: str) -> Terminal:
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> None:
     with cluster([kind] * 3) as made:
@@ -259,8 +259,8 @@ def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> N
 
 
 @pytest.mark.process
-@pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.7", *slow("3.5")])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("kind", ["quorate", "3.7", pytest.param("3.5", marks=pytest.mark.tier("release"))])
 def test_member_reachable_only_by_its_peers_is_not_shown_as_down(kind: str) -> None:
     """Through `kubectl port-forward`, `top` can reach only one member, although the other members are running."""
     with cluster([kind] * 3, [NOWHERE]) as made:
@@ -291,7 +291,7 @@ def test_member_reachable_only_by_its_peers_is_not_shown_as_down(kind: str) -> N
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_top_connected_only_to_a_learner_shows_the_leader_id(kind: str) -> None:
     """A learner reports the leader's ID, but does not serve the member list."""
@@ -301,7 +301,7 @@ def test_top_connected_only_to_a_learner_shows_the_leader_id(kind: str) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.expect_errors("'NoneType' object is not callable")
 def test_terminal_is_restored_after_signals_suspension_and_a_crash() -> None:
     with cluster(["quorate"]) as made:
@@ -367,7 +367,7 @@ def test_terminal_is_restored_after_a_signal_during_startup(stop: signal.Signals
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_key_pressed_before_the_first_response_is_handled() -> None:
     with cluster(["quorate"]) as made, top(made.members[0]) as terminal:
         terminal.until(lambda: b"connecting to the cluster" in terminal.raw)

@@ -117,6 +117,7 @@ def replaced(found: Any, rng: random.Random) -> Any:
     return {**found, name: replaced(found[name], rng)}
 
 
+@pytest.mark.tier("ci")
 def test_objects_with_randomly_replaced_fields_render_without_error() -> None:
     rng = random.Random(1)
     objects = [json.loads(value) for value in recorded() if value[:1] == b"{" and len(value) < 2000]

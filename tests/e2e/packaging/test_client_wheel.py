@@ -14,6 +14,8 @@ from quorate.testing import EmbeddedMember
 from quorate.version import VERSION
 from tests.support.oracle import ROOT
 
+pytestmark = pytest.mark.tier("ci")
+
 PROGRAM = """
 import asyncio, importlib.util, sys
 from quorate.client import BlockingClient, Client

@@ -19,7 +19,7 @@ from tests.support.oracle import CACHE, ROOT
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 COMMANDS = {"benchmark", "etcd", "etcdctl", "etcdutl", "quorate", "quorate-benchmark", "quorate-certs"}
 FORMER_RELEASE = "83c3ee77548a5f5237decea7417aa312b9d96a78"
@@ -115,6 +115,7 @@ def env(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return env
 
 
+@pytest.mark.tier("release")
 def test_installed_wheel_serves_requests(env: Path, tmp_path: Path) -> None:
     assert serves(env, tmp_path)
 
@@ -129,7 +130,7 @@ def test_client_imports_no_server_module(env: Path) -> None:
     assert run(env / "bin" / "python", "-c", PRINT_SERVER_MODULES) == "[]\n"
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_a_type_checker_sees_the_fields_of_protobuf_messages(env: Path, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "mypy", "--strict", "--python-executable", env / "bin" / "python", "program.py"]
@@ -156,7 +157,7 @@ def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
     assert plugins.strip() == "quorate_pytest = quorate_pytest"
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_sdist_compiles_into_a_wheel_that_serves(sdist: Path, tmp_path: Path) -> None:
     install(tmp_path / "env", build_wheel(sdist, tmp_path, QUORATE_OPT="0"))
     assert list(tmp_path.glob("env/lib/*/site-packages/quorate/server/consensus/raft_loop.*.so"))
@@ -186,7 +187,7 @@ def package_files(env: Path) -> set[Path]:
     return {Path(*path.relative_to(env).parts[3:]) for path in paths if "__pycache__" not in path.parts}
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("target", ["build", ".venv/.commands"], ids=["make build", "make test"])
 def test_make_upgrades_the_former_distribution(former: Path, env: Path, target: str) -> None:
     run("make", "-C", former, target, QUORATE_PURE="1", MAKEFLAGS="")
@@ -194,7 +195,7 @@ def test_make_upgrades_the_former_distribution(former: Path, env: Path, target: 
     assert serves(former / ".venv", former)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_pip_upgrades_the_former_distribution_with_the_printed_command(former: Path, env: Path, wheel: Path) -> None:
     upgraded = former / ".venv"
     run(upgraded / "bin/pip", "install", "--upgrade", "--no-compile", wheel)

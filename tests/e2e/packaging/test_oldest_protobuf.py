@@ -49,12 +49,14 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return environment({"PYTHONPATH": os.pathsep.join([str(folder), str(ROOT / "src")])})
 
 
+@pytest.mark.tier("ci")
 def test_client_member_and_gateway_work_with_the_oldest_protobuf(env: dict[str, str]) -> None:
     command = [sys.executable, "-c", PROGRAM]
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False, timeout=100)
     assert done.stdout == f"{OLDEST} b'v' dg==\n", done.stderr
 
 
+@pytest.mark.tier("ci")
 def test_etcdctl_prints_json(env: dict[str, str], etcd: EmbeddedMember) -> None:
     command = [*QUORATE_ETCDCTL, *LONG_TIMEOUT_FLAGS, f"--endpoints={etcd.endpoint}", "member", "list", "-w", "json"]
     (member,) = json.loads(subprocess.check_output(command, env=env, timeout=100))["members"]

@@ -72,6 +72,7 @@ def env(tmp_path: Path) -> Environment:
     return Environment(tmp_path)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("new", "files"), [("quorate_etcd-2.0", SERVER), ("quorate_client-2.0", CLIENT)])
 @pytest.mark.parametrize(
     "old",

@@ -398,6 +398,7 @@ def test_events_are_encoded_once_for_clients_with_same_options() -> None:
     assert list(WatchResponse.FromString(encoded(6, True)).events) == events[1:]
 
 
+@pytest.mark.tier("release")
 def test_large_watch_response_does_not_block_event_loop(cluster: Cluster) -> None:
     """The proxy decodes and encodes a large watch response in chunks, and yields to the event loop after each chunk."""
     client = cluster.watch(9, 2)

@@ -25,7 +25,7 @@ from tests.support.oracle import running
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 COMMAND_LINES = [
     "gateway",

@@ -23,11 +23,12 @@ from tests.e2e.proxy.go_client import GoClients
 from tests.support.cluster import Cluster
 from tests.support.oracle import ROOT, Member, has_upstream
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 
 pytestmark = [
-    pytest.mark.oracle,
     pytest.mark.skipif(not has_upstream(), reason="needs etcd 3.7; run make upstream"),
     pytest.mark.skipif(not shutil.which("go"), reason="needs Go"),
+    pytest.mark.tier("release"),
 ]
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4"]
@@ -236,7 +237,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("tokens", ["none", "simple", "jwt"])
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_go_client_sees_the_same_on_every_path(program: Path, kind: str, tokens: str) -> None:
     with ExitStack() as stack:
         scenario = Scenario(stack, program, kind, tokens)

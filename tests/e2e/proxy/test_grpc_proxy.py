@@ -18,7 +18,7 @@ from tests.e2e.proxy.commands import Proxy
 from tests.support.oracle import Member, running
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 class ProxiedMember(Member):
@@ -237,6 +237,7 @@ def test_oversized_request_is_rejected_like_upstream_proxy(pair: ProxyPair) -> N
     assert all("message larger than max" in lines[0] and "vs. 1572864" in lines[0] for _, lines in texts), texts
 
 
+@pytest.mark.tier("release")
 def test_health_and_metrics_fail_when_member_is_down() -> None:
     both = ProxyPair()
     try:

@@ -9,7 +9,7 @@ import pytest
 from tests.e2e.proxy.commands import on_free_ports, run_etcd, without_log
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 COMMAND_LINES = [
     "grpc-proxy",

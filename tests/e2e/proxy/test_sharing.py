@@ -27,7 +27,7 @@ from tests.support.ports import free_port
 from tests.support.tls_members import tls_member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")

@@ -239,6 +239,7 @@ def test_shared_watch_fails_over_when_member_hangs() -> None:
         with_upstream(work, silent)
 
 
+@pytest.mark.tier("ci")
 def test_watch_leaves_a_member_without_leader_only_if_another_has_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """The watch does not require a leader, so its member keeps it open."""
     monkeypatch.setattr(partitions, "CHECK_S", 0.01)

@@ -17,7 +17,7 @@ from tests.compat.differential.watch_clients import Connection, Received, put, u
 from tests.e2e.proxy.commands import Proxy
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 # Keep the number of events small. If a watch has to catch up on more than 1,000 revisions with events, upstream etcd
 # itself reports header revisions that are ahead of the events it has sent.

@@ -13,9 +13,9 @@ from quorate.client import BlockingClient
 from tests.support.oracle import Member, run
 
 QUORATE = str(Path(sys.executable).parent / "quorate")
-SLOW_UPSTREAM = pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])
-KINDS = [pytest.param("quorate", marks=pytest.mark.long), SLOW_UPSTREAM]
-SLOW_KINDS = [pytest.param("quorate", marks=pytest.mark.slow), SLOW_UPSTREAM]
+SLOW_UPSTREAM = pytest.param("upstream", marks=pytest.mark.tier("release"))
+KINDS = [pytest.param("quorate", marks=pytest.mark.tier("ci")), SLOW_UPSTREAM]
+SLOW_KINDS = [pytest.param("quorate", marks=pytest.mark.tier("release")), SLOW_UPSTREAM]
 
 
 def quorate(contact: Member, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:

@@ -13,7 +13,7 @@ from tests.e2e.cluster.load import Load
 from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate
 from tests.support.cluster import cluster
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 QUOTA = "--quota-backend-bytes=8388608"
 

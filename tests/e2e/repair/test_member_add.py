@@ -8,7 +8,7 @@ from tests.e2e.repair.support import KINDS, listed, quorate, start_with
 from tests.support.cluster import NO_RECONFIG_CHECK, cluster
 from tests.support.oracle import Member
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -7,7 +7,7 @@ from tests.e2e.repair.support import KINDS, listed, quorate
 from tests.support.cluster import cluster
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 REMOVE = ("member", "remove", "--yes")
 

@@ -28,7 +28,7 @@ from tests.support.oracle import Member, environment, run
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 REPLACE = ("member", "replace", "--yes")
 

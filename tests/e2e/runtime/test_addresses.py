@@ -18,6 +18,7 @@ from quorate.runtime.bind import ListenError, address_of, address_text, listen
 from quorate.runtime.lookups import Lookups, leads_to
 from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import Member
+from tests.support.tiers import BOTH_KINDS
 
 Listen = Callable[[str], socket.socket]
 LISTENERS: dict[str, Listen] = {
@@ -81,7 +82,7 @@ def test_listener_starts_without_the_keepalive_options_of_linux(monkeypatch: pyt
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_member_on_wildcard_address_serves_ipv4_and_ipv6(kind: str) -> None:
     member = Member(kind)
     member.flags = [f"--listen-client-urls=http://0.0.0.0:{member.client_port}"]

@@ -12,7 +12,7 @@ from quorate.sched import limit_actions
 from tests.support.oracle import Member, quorate_command, run
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 TOTAL = 128 << 20
 
@@ -35,7 +35,6 @@ def watch_long_keys(channel, count):
     return call, [next(call).cancel_reason for _ in range(count)]
 
 
-@pytest.mark.long
 def test_memory_rejection_names_budget_and_does_not_affect_other_unix_socket_clients():
     flags = [f"--max-client-memory-bytes={TOTAL}"]
     with closing(Member("quorate", flags=flags)) as member:

@@ -12,7 +12,7 @@ from quorate.ops.probe.metrics import Metrics
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 BODY = b'{"create_request": {"key": "aw=="}}'
 WATCH = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%b" % (len(BODY), BODY)
@@ -38,7 +38,6 @@ def watch_until_refused(stack: ExitStack, port: int) -> list[socket.socket]:
     return links
 
 
-@pytest.mark.long
 def test_one_client_port_may_use_the_share_of_all_and_the_other_ports_still_work() -> None:
     with closing(Member("quorate")) as member, ExitStack() as stack:
         local, metrics = (f"http://127.0.0.1:{free_port()}" for _ in range(2))

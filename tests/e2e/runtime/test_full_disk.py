@@ -20,7 +20,7 @@ from tests.support.cluster import metric_sum
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 MEGABYTE = 1 << 20
 SEGMENT = 64_000_000
@@ -111,6 +111,7 @@ def wait_for_fatal_path(member: Member, start: int = 0) -> str:
     return str(fatal[0].get("path") or fatal[0]["error"])
 
 
+@pytest.mark.tier("release")
 def test_member_stops_without_data_loss_when_wal_disk_is_full(member: Member, small: SmallDisk) -> None:
     small.mount(SEGMENT + 10 * MEGABYTE)
     member.flags = [f"--wal-dir={small.path}/wal"]
@@ -152,7 +153,6 @@ def test_first_start_fails_on_full_disk_and_succeeds_after_resize(member: Member
     check_no_data_loss(member, 0, 0)
 
 
-@pytest.mark.long
 def test_member_with_automatic_features_restarts_and_serves_on_a_full_disk(member: Member, small: SmallDisk) -> None:
     """As after a migration from upstream etcd, none of the files that only Quorate writes exists yet."""
     small.mount(SEGMENT + 10 * MEGABYTE)

@@ -287,7 +287,7 @@ def send_quietly(plain, data):
         plain.sendall(data)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_client_that_does_not_read_is_paused_with_bounded_buffers():
     limits = Limits()
     limits.max_queued_bytes = 4 << 20
@@ -360,6 +360,7 @@ def test_streaming_response_ends_when_client_disconnects(echo):
     echo.until(lambda: echo.web.gone == 1)
 
 
+@pytest.mark.tier("ci")
 def test_silent_clients_are_dropped_after_handshake_timeout():
     limits = Limits()
     limits.handshake_ns = 300_000_000
@@ -543,6 +544,7 @@ def count_instances(*kinds):
     return len([one for one in gc.get_objects() if isinstance(one, kinds)])
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("secure", [False, True])
 def test_disconnected_clients_leak_no_objects(secure, tmp_path):
     """The garbage collector is disabled, so that reference cycles show up as leaks."""

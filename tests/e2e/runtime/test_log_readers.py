@@ -135,7 +135,7 @@ def test_slow_log_reader_receives_fatal_line_before_member_exits(monkeypatch: py
 
 
 @pytest.mark.process
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_member_serves_and_shuts_down_while_log_pipe_is_full(fifo: Path) -> None:
     with closing(Reader(fifo)), closing(Member("quorate")) as member:
         filler = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK)

@@ -22,7 +22,7 @@ os.sysconf = sysconf
 """
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_member_fits_a_small_machine_and_names_packages_in_pure_python(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(MINIMAL_MACHINE)

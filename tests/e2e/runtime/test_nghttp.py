@@ -79,6 +79,7 @@ def test_large_response_passes_through_small_flow_control_window(echo):
     assert max(lengths) <= 16384
 
 
+@pytest.mark.tier("ci")
 @needs_client
 def test_nghttp_upload_with_expect_continue_succeeds(echo, tmp_path):
     body = tmp_path / "body"
@@ -115,6 +116,7 @@ async def connect(connector: Connector, port: int):
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.tier("ci")
 @needs_server
 @pytest.mark.parametrize(
     "options",

@@ -189,6 +189,7 @@ def test_dns_lookup_recovers_after_thread_start_failure(loop: UvLoop, monkeypatc
     assert found == ["127.0.0.1"]
 
 
+@pytest.mark.tier("ci")
 def test_dialer_tries_next_address_when_first_does_not_respond(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = [(0, 0, 0, "", ("127.0.0.2", 0)), (0, 0, 0, "", ("127.0.0.1", 0))]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)

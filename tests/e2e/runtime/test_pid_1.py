@@ -19,7 +19,7 @@ from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, 
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 UNSHARE = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
 

@@ -23,7 +23,7 @@ from tests.support.ports import free_port
 from tests.support.rpc import Client
 from tests.support.waiting import pause, until
 
-pytestmark = [pytest.mark.process, pytest.mark.long]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 MEMBER = "quorate.cli.etcd"
 # For each process, the functions that get a bug, and their parts.
@@ -151,6 +151,7 @@ def survive(cluster: PlantedCluster, members: list[Member]) -> None:
     assert {part for each in expected.values() for part, _ in each} >= set(OPTIONAL_PARTS)
 
 
+@pytest.mark.tier("release")
 def test_no_write_fails_after_a_bug_in_each_optional_part_even_with_a_member_paused() -> None:
     with closing(PlantedCluster()) as cluster:
         first = cluster.start().members[0]

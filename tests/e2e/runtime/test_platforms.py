@@ -77,7 +77,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_cluster_proxies_and_commands_work_on_simulated_macos(machine: Machine, tmp_path: Path) -> None:
     assert machine.run(sys.executable, "-c", "import os; print(hasattr(os, 'fdatasync'))") == "False\n"
     first, second = machine.member(), machine.member()
@@ -103,6 +103,7 @@ def test_cluster_proxies_and_commands_work_on_simulated_macos(machine: Machine, 
     assert machine.etcdctl(restored.start().endpoint, "get", "k") == "k\nv\n"
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_mutual_tls_works_on_simulated_macos(machine: Machine, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")

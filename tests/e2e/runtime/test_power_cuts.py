@@ -21,7 +21,7 @@ from quorate.client import BlockingClient, EtcdError
 from tests.support.oracle import Member, run, upstream_binary
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 IMAGE_BYTES = 512 << 20  # the file is sparse
 VALUE_BYTES = (10, 3000, 70_000)
@@ -132,6 +132,7 @@ def compact(client: BlockingClient) -> None:
     client.compact(overwrite(client), physical=True)
 
 
+@pytest.mark.tier("release")
 def test_acknowledged_writes_survive_power_cuts(member: Member, disk: LoopDisk) -> None:
     written: dict[bytes, bytes] = {}
     saved = disk.path / "saved.db"

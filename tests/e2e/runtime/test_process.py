@@ -85,7 +85,7 @@ def test_startup_and_shutdown_messages_are_logged_in_etcd_order(member: Member, 
     assert received["signal"] == name
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_open_watch_does_not_delay_shutdown(member: Member) -> None:
     member.flags = ["--election-timeout=30000"]  # this raises the drain timeout to over a minute
     member.start()
@@ -121,6 +121,7 @@ def test_systemd_notification_supports_abstract_sockets() -> None:
         notify_ready("@" + name)
 
 
+@pytest.mark.tier("ci")
 def test_under_a_terminal_with_a_bare_environment_member_logs_only_json(tmp_path: Path) -> None:
     ports = [free_port(), free_port()]
     urls = [f"http://127.0.0.1:{port}" for port in ports]
@@ -190,7 +191,7 @@ def start_and_fail(member: Member) -> str:
     return str(last["error"])
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_invalid_configuration_fails_startup_with_etcd_error(member: Member, tmp_path: Path) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     member.flags = ["--initial-cluster=other=http://127.0.0.1:1"]
@@ -211,7 +212,7 @@ def test_invalid_configuration_fails_startup_with_etcd_error(member: Member, tmp
     assert start_and_fail(member).startswith("cannot access data directory: ")
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_restart_ignores_initial_cluster_and_zero_max_streams_means_unlimited(
     member: Member,
 ) -> None:
@@ -224,7 +225,7 @@ def test_restart_ignores_initial_cluster_and_zero_max_streams_means_unlimited(
         assert json.load(answer)["count"] == "1"
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_joining_unreachable_cluster_fails(member: Member) -> None:
     peer = f"http://127.0.0.1:{member.peer_port}"
     reason = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"

@@ -25,7 +25,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from tests.support.oracle import Member
 
-pytestmark = [pytest.mark.process, pytest.mark.oracle]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 
 @pytest.fixture
@@ -291,6 +291,7 @@ def test_mlock_flag_locks_memory_if_permitted(member: Member) -> None:
     assert int(status.split("VmLck:")[1].split()[0]) > 10_000
 
 
+@pytest.mark.tier("release")
 def test_shutdown_removes_waiters_from_lock_queue(member: Member) -> None:
     member.start()
 

@@ -26,6 +26,8 @@ from tests.support.ports import free_port
 from tests.support.rpc import Client, parts
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.tier("release")
+
 LEASE = 7
 LIMIT_S = 20
 SNAPSHOT_COUNT = 10

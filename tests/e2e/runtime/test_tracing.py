@@ -81,7 +81,7 @@ def spans(collector: Collector) -> list[dict[str, Any]]:
     return sorted(found, key=lambda span: str(span["name"]))
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
     received, address = collector
     exported = {}
@@ -107,7 +107,7 @@ def test_rpc_spans_match_upstream(collector: tuple[Collector, str]) -> None:
     assert exported["quorate"] == exported["upstream"]
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_sampling_rate_applies_to_calls_without_parent_span(collector: tuple[Collector, str]) -> None:
     received, address = collector
     for rate, seen in (("0", False), ("1000000", True)):

@@ -60,7 +60,7 @@ def test_start_fails_if_port_is_in_use(tmp_path: Path) -> None:
         assert not second.running
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_start_fails_if_data_directory_is_locked(tmp_path: Path) -> None:
     with EmbeddedMember(tmp_path / "new" / "data"):
         second = EmbeddedMember(tmp_path / "new" / "data")
@@ -77,7 +77,7 @@ def test_failed_start_unlocks_data_directory(tmp_path: Path) -> None:
     EmbeddedMember(tmp_path / "d").start().stop()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_start_timeout_stops_member_and_its_threads() -> None:
     cluster = EmbeddedCluster()
     threads = set(threading.enumerate())
@@ -110,7 +110,7 @@ def test_cluster_picks_new_ports_if_chosen_ones_are_taken() -> None:
         each.close()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_cluster_restarts_from_explicit_data_directory(tmp_path: Path) -> None:
     for number in range(2):
         with EmbeddedCluster(data_dir=tmp_path / "c") as cluster, cluster.client(timeout_s=20) as client:
@@ -139,7 +139,7 @@ def test_cluster_start_error_names_port_in_use() -> None:
         cluster.close()
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_embedded_members_support_auto_tls_and_mutual_tls(tmp_path: Path) -> None:
     with EmbeddedCluster(auto_tls=True, peer_auto_tls=True) as cluster, cluster.client(timeout_s=20) as client:
         client.put("k", "v")
@@ -161,7 +161,7 @@ def put_megabytes(client: BlockingClient, count: int) -> None:
         client.put(str(number), b"x" * 1_000_000)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_clear_makes_member_writable_again_after_quota_is_exceeded() -> None:
     makers: list[type[EmbeddedMember] | type[EmbeddedCluster]] = [EmbeddedMember, EmbeddedCluster]
     for maker in makers:
@@ -195,7 +195,7 @@ def test_clear_removes_keys_leases_and_auth_state(etcd: EmbeddedMember) -> None:
         assert client.get("k") is None
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 def test_upstream_etcdctl_works_with_embedded_member(etcd: EmbeddedMember, etcd_client: BlockingClient) -> None:
     etcd_client.put("k", "v")
     done = subprocess.run(

@@ -76,7 +76,7 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "log"
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_plugin_fails_exactly_the_tests_with_unexpected_errors(tmp_path: Path) -> None:
     (tmp_path / "test_planted.py").write_text(TESTS)
     env = {"TMPDIR": str(tmp_path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}

@@ -97,7 +97,7 @@ def check_tests(folder: Path, text: str) -> None:
     assert "3 passed" in done.stdout
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "freeze",
     ['freezegun.freeze_time("2024-01-01")', "time_machine.travel(1704067200, tick=False)"],
@@ -107,7 +107,7 @@ def test_timers_of_client_and_member_run_while_time_is_frozen(tmp_path: Path, fr
     check_tests(tmp_path, FROZEN.format(freeze=freeze))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_fixture_works_with_a_fake_file_system(tmp_path: Path) -> None:
     check_tests(tmp_path, FAKE_FILES)
 
@@ -150,7 +150,7 @@ def test_clear_replaces_a_failed_temporary_member(fail: Callable[[EmbeddedMember
         check_cleared(etcd)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("fail", [crash, corrupt, enable_auth])
 def test_clear_replaces_a_temporary_cluster_with_a_failed_member(fail: Callable[[EmbeddedMember], None]) -> None:
     with EmbeddedCluster() as cluster:
@@ -165,7 +165,7 @@ def test_clear_moves_a_temporary_member_whose_port_was_taken() -> None:
             check_cleared(etcd)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_clear_replaces_a_temporary_member_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member, "STOP_S", 0.1)
     resume = threading.Event()

@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.oracle import environment
 
+pytestmark = pytest.mark.tier("release")
+
 TESTS = """
 import sys
 
@@ -26,7 +28,6 @@ def test_the_fixtures_share_one_member(etcd, etcd_client, etcd_session):
 
 
 @pytest.mark.parametrize(("entry_point", "conftest"), [(True, False), (False, True), (True, True)])
-@pytest.mark.long
 def test_fixtures_are_found_and_load_lazily(tmp_path: Path, entry_point: bool, conftest: bool) -> None:
     (tmp_path / "test_it.py").write_text(TESTS)
     if conftest:

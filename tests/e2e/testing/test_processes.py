@@ -42,7 +42,7 @@ print(random.getstate() == state)
 
 
 @pytest.mark.process
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("program", [FORK, EXIT, SEED], ids=["fork", "atexit", "random"])
 def test_embedded_member_does_not_depend_on_process_state(program):
     done = run(sys.executable, "-c", f"from quorate.testing import EmbeddedCluster, EmbeddedMember{program}")

@@ -21,7 +21,7 @@ from tests.support.cluster import Cluster
 from tests.support.oracle import upstream_binary
 from tests.support.tls_members import TlsMember, client_context, tls_cluster, tls_member
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 PASSWORD = "Tr0ub4dor-of-root"
 COMMON_NAME_CASES: list[tuple[str, list[str]]] = [
@@ -178,6 +178,7 @@ def run_script(cluster: Cluster) -> list[tuple[list[str], int, str]]:
     return lines
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("count", [1, 3])
 def test_auth_setup_over_tls_matches_upstream_and_logs_no_secrets(
     count: int, authority: Authority, server: Pair, client_pairs: dict[str, Pair]

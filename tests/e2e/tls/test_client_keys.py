@@ -43,6 +43,7 @@ def port(authority, tmp_path_factory):
         yield member.client_port
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("key", "form"), KEYS)
 def test_key_works_under_any_label_like_the_converted_key(key, form, authority, port):
     """Go recognizes a key by its content, and OpenSSL by its label."""
@@ -61,6 +62,7 @@ def test_key_works_under_any_label_like_the_converted_key(key, form, authority, 
         assert is_served(TlsOptions(str(authority.cert), str(pair.cert), str(pair.key)).context()), label
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("key", "form"), KEYS)
 def test_etcdctl_with_tls_imports_no_slow_modules(key, form, authority, port):
     pair = authority.issue("client", key=key, form=form)

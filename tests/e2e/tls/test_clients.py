@@ -27,7 +27,7 @@ from tests.support.rpc import unary
 from tests.support.tls_members import TlsMember, client_context, https_get, served, tls_member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 class Pki:
@@ -173,6 +173,7 @@ def run_ctl(command: list[str], member: TlsMember, args: list[str]) -> tuple[int
     return done.returncode, out.replace(member.endpoint, "SERVER"), text.replace(member.endpoint, "SERVER")
 
 
+@pytest.mark.tier("release")
 def test_etcdctl_tls_flags_give_same_results_with_quorate_and_upstream(both: list[TlsMember], pki: Pki) -> None:
     upstream, quorate = both
     jobs = []

@@ -11,7 +11,7 @@ from tests.support.certificates import Authority, Pair
 from tests.support.tls_members import TlsMember, client_context, served, tls_cluster
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(scope="module")
@@ -29,6 +29,7 @@ def client(authority: Authority) -> Pair:
     return authority.issue("client", "client", uses=("client",))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "kinds", [["upstream", "quorate", "quorate"], ["quorate", "upstream", "upstream"]], ids="-".join
 )

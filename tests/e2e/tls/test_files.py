@@ -58,7 +58,7 @@ def test_pem_forms_work_in_member_and_client(form: str, authority: Authority, tm
         assert served(member.client_port, http(TlsOptions(str(authority.cert), str(pair.cert), str(pair.key))))
 
 
-@pytest.mark.oracle
+@pytest.mark.tier("ci")
 @pytest.mark.process
 @pytest.mark.parametrize("kind", ["3.7", "quorate"])
 def test_commented_out_or_malformed_ca_is_not_trusted(kind: str, authority: Authority, tmp_path: Path) -> None:

@@ -422,6 +422,7 @@ def test_resumed_session_is_rejected_after_revocation(authority: Authority, tmp_
         assert len(member.rejected(2)) == 2
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.filterwarnings("error")
 def test_fuzzed_handshakes_cause_no_crash_or_leak(authority: Authority, tmp_path: Path) -> None:
     rng = random.Random(7)
@@ -469,6 +470,7 @@ def test_member_works_without_a_binding_that_pyopenssl_does_not_need(
                 assert b"etcdserver" in connection.getresponse().read()
 
 
+@pytest.mark.tier("ci")
 def test_wait_in_the_members_own_queue_does_not_count_toward_the_handshake_timeout(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -26,7 +26,7 @@ from tests.support.oracle import upstream_release
 from tests.support.tls_members import client_context, raw, tls_member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 ACCEPTED = "accepted"
 NO_CERTIFICATE = ("remote error: tls: certificate required", "remote error: tls: handshake failure")
@@ -98,6 +98,7 @@ def test_member_prefers_aes_128_unless_the_client_prefers_chacha20(tmp_path: Pat
                 assert suite in sock.cipher()[0]
 
 
+@pytest.mark.tier("release")
 def test_client_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
     """Quorate and upstream etcd accept the same chains and send the same alerts, in TLS 1.2 and 1.3."""
     made, contexts = map(list, zip(*presentable("client", tmp_path), strict=True))
@@ -211,6 +212,7 @@ def dial_as_member(context: ClientContext, host: str, peer: Peer) -> None:
     context.verify(session, host)
 
 
+@pytest.mark.tier("release")
 def test_server_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
     """The client library and outgoing peer connections accept the same chains as upstream's etcdctl."""
     pairs = presentable("server", tmp_path)

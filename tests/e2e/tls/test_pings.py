@@ -8,8 +8,11 @@ import pytest
 
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 from tests.support.tls_members import TlsMember, client_context, raw, served
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.tier("ci")
 
 PINGS = 10
 
@@ -33,7 +36,7 @@ def answered_pings(port, authority):
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize("only_grpc", [False, True])
 def test_ping_interval_applies_with_tls_only_on_a_port_without_http(kind, only_grpc, tmp_path):
     authority = Authority(tmp_path)

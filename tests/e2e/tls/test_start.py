@@ -30,10 +30,11 @@ from tests.support.oracle import (
     upstream_binary,
 )
 from tests.support.ports import free_port
+from tests.support.tiers import BOTH_KINDS
 from tests.support.tls_members import TlsMember, client_context, https_get, served
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 CLIENTS = ["--listen-client-urls=https://CLIENT", "--advertise-client-urls=https://CLIENT"]
 PEERS = [
@@ -233,7 +234,7 @@ def test_auto_tls_generates_certificates_like_upstream(tmp_path: Path) -> None:
     assert certificates["quorate"] == certificates["upstream"]
 
 
-@pytest.mark.parametrize("kind", ["upstream", "quorate"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_http_and_https_may_have_the_same_port(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path / "pki")
     member = TlsMember(kind, authority, authority.issue("server", "m").flags())

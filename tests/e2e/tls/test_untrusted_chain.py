@@ -121,6 +121,7 @@ def test_busy_handshake_thread_does_not_delay_ordinary_clients(tmp_path):
             release.set()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.process
 def test_members_with_large_certificates_form_a_cluster(tmp_path):
     authority = Authority(tmp_path)

@@ -37,6 +37,7 @@ def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path / "pki")
 
 
+@pytest.mark.tier("release")
 def test_chain_with_one_corrupted_byte_is_rejected_without_crash() -> None:
     rng = random.Random(1)
     good = [case for case in cases("client") if case.good and len(case.sent) == 2]

@@ -218,6 +218,7 @@ def test_snapshot_streams_database_in_chunks_followed_by_sha256(snapshots, size)
     assert backend.views[0].closed
 
 
+@pytest.mark.tier("ci")
 def test_large_snapshot_has_larger_blobs(snapshots):
     content = snapshots.server.backend.file = bytes(LARGE_BYTES) + b"end"
     call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())

@@ -26,6 +26,7 @@ from quorate.proto.v3election_pb2 import (
 from quorate.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 from quorate.sched.limits import UNTIMED_STEPS
 from quorate.wire.rpc import Router
+from tests.support.tiers import quick_first
 from tests.unit.api.fakes import CONNECTION_BYTES, ApiHarness
 
 LOCK, UNLOCK = "/v3lockpb.Lock/Lock", "/v3lockpb.Lock/Unlock"
@@ -255,7 +256,7 @@ def test_canceled_call_does_not_delete_a_key_that_was_created_again(api):
     assert keys(api) == [b"name/1", b"name/2"]
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", quick_first(range(40)))
 def test_lock_and_election_stay_exclusive_under_random_cancellations(api, seed):
     """Sessions lock, cancel, retry on any member and unlock at random, interleaved with the server's work."""
     rng = random.Random(seed)

@@ -381,6 +381,7 @@ def read_all(conn):
         conn.take_output()
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("last", [create(watch_id=1), cancel(1)])
 def test_half_close_waits_for_paused_requests(api, last):
     conn = watch_and_do_not_read(api, TransportStats(), create(watch_id=2))
@@ -509,6 +510,7 @@ def unread_replies(call, size):
     call.send = counted
 
 
+@pytest.mark.tier("ci")
 def test_watch_requests_are_paused_until_client_reads_its_responses(api):
     call = api.stream(PATH)
     unread_replies(call, 64 << 10)

@@ -182,6 +182,7 @@ def test_a_bug_in_the_writer_thread_is_reported_and_recorded_as_a_gap(
     assert (loop.supervisor.failed.call_count, sink.metrics()["quorate_audit_queued_bytes"]) == (1, 0)
 
 
+@pytest.mark.tier("ci")
 def test_blocked_audit_file_keeps_queue_bounded_and_delays_only_one_commit(
     files: AuditFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -140,7 +140,8 @@ class Model:
             assert min(self.denied_ns(user, stream.ranges.values()) for user in users) < 10 * SECOND, "still open"
 
 
-@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 300), marks=pytest.mark.slow)], ids=str)
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 300), marks=pytest.mark.tier("release"))], ids=str)
 def test_stream_ends_if_and_only_if_its_keys_stay_unreadable(seeds: range) -> None:
     ended = 0
     for seed in seeds:

@@ -81,6 +81,7 @@ def restorable(history, corrupt):
     return found
 
 
+@pytest.mark.tier("release")
 @seed(29)
 @settings(max_examples=300)
 @given(steps, policies, st.sampled_from([0, 1, 50, 10_000]))
@@ -120,6 +121,7 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
     assert store.objects.keys() == left.keys()
 
 
+@pytest.mark.tier("ci")
 @seed(29)
 @settings(max_examples=100)
 @given(steps, policies, policies, st.integers(0, 20))
@@ -145,6 +147,7 @@ def test_default_policy_can_restore_the_state_before_a_mistake_that_follows_an_i
     assert restorable(listed(store), set()) == {2, 3}
 
 
+@pytest.mark.tier("ci")
 @seed(41)
 @given(steps, st.lists(st.integers(0, 400), min_size=1, max_size=4))
 def test_repeated_prunes_keep_the_snapshot_that_was_newest_at_each_midnight(steps, pauses_h):
@@ -158,6 +161,7 @@ def test_repeated_prunes_keep_the_snapshot_that_was_newest_at_each_midnight(step
             assert not earlier or earlier[-1].name in store.objects
 
 
+@pytest.mark.tier("ci")
 @seed(43)
 @given(steps, policies, st.sampled_from([0, 50, 1000]))
 def test_prune_of_a_store_that_stays_full_loses_nothing_that_its_record_needs(steps, policy, idle_h):

@@ -78,6 +78,7 @@ MEMBERS = st.builds(
 )
 
 
+@pytest.mark.tier("ci")
 @given(
     st.lists(MEMBERS, max_size=5),
     st.sets(st.integers(1, 2**64 - 1), max_size=5),

@@ -82,6 +82,7 @@ def apply_steps(member: Member, model: Model, steps: list[Any]) -> None:
         model.end()
 
 
+@pytest.mark.tier("ci")
 @settings(derandomize=True, max_examples=80, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, max_size=20), st.integers(0, 20), st.lists(STEP, max_size=6), st.integers(0, 12), st.booleans())
 def test_hash_matches_reference_before_during_and_after_compaction(

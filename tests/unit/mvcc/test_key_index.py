@@ -30,6 +30,7 @@ def compare(actual: SortedKeys, reference: list[bytes], start: bytes, end: bytes
     assert actual.page(start, end, limit) == (inside[:limit] if limit > 0 else inside)
 
 
+@pytest.mark.tier("ci")
 @settings(derandomize=True, deadline=None)
 @given(st.sets(NAME, max_size=300), st.lists(st.tuples(NAME, NAME, st.one_of(st.just(b""), NAME), st.integers(-1, 40))))
 def test_sorted_keys_and_a_sorted_list_agree(initial: set[bytes], steps: list[tuple[bytes, bytes, bytes, int]]) -> None:
@@ -220,7 +221,7 @@ class CountingBound(bytes):
         return bytes(self) >= other
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_count_at_old_revision_needs_few_comparisons_despite_many_later_writes() -> None:
     index = KeyIndex()
     main = 1

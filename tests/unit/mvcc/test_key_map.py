@@ -6,6 +6,8 @@ import gc
 import random
 import sys
 
+import pytest
+
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_map import KeyMap, KeySet
 from quorate.mvcc.untracked import untracked
@@ -61,6 +63,7 @@ def test_container_hidden_from_garbage_collector_still_frees_its_elements() -> N
     assert sys.getrefcount(key) == before
 
 
+@pytest.mark.tier("ci")
 def test_the_garbage_collector_visits_few_of_the_sorted_keys() -> None:
     keys = [b"gc-%05d" % (number * 7919 % 20_000) for number in range(20_000)]
     index = KeyIndex()

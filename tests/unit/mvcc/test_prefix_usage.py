@@ -65,7 +65,7 @@ def by_name(reported: list[Level] | None) -> UsageByPrefix:
     return {each.name: (each.keys, each.size, each.history, each.largest) for each in reported}
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @settings(derandomize=True, max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
 def test_prefix_usage_matches_full_scan_after_random_operations(steps: list[Any]) -> None:

@@ -106,6 +106,7 @@ def test_malformed_revision_key_is_rejected(key: bytes) -> None:
         revision.check_key(key)
 
 
+@pytest.mark.tier("ci")
 def test_fast_record_decoder_matches_generic_decoder() -> None:
     def outcome(decode: Callable[..., object], *arguments: object) -> object:
         try:

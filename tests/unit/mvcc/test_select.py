@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ def naive(rows: list[Row], limit: int, order: int, target: int, filters: list[in
     return (fetched[:limit] if limit > 0 else fetched), more
 
 
+@pytest.mark.tier("ci")
 @settings(derandomize=True)
 @given(
     ROWS,

@@ -137,7 +137,7 @@ class StoreAndModel:
         assert index.dead.page(b"", b"", 0) == sorted(set(index.entries) - set(live))
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @settings(derandomize=True, max_examples=120, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
 def test_store_matches_model_at_every_revision(steps: list[Any]) -> None:
@@ -159,6 +159,7 @@ def fill(member: Member, count: int) -> None:
         member.store.put(b"k%03d" % (n % 10), b"v%d" % n, 0, False)
 
 
+@pytest.mark.tier("ci")
 def test_crash_at_any_compaction_step_leaves_readable_revisions_unchanged() -> None:
     for turns in range(12):
         pair = StoreAndModel()

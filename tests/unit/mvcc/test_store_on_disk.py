@@ -116,7 +116,7 @@ def hash_now(machine: Machine) -> int:
     return results[0]
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(25))
 def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: int) -> None:
     machine = Machine(seed)
@@ -199,6 +199,7 @@ def write_and_commit(loop: FakeLoop, store: Store, size: int) -> None:
     loop.run_until(lambda: done)
 
 
+@pytest.mark.tier("ci")
 def test_compactions_near_the_quota_free_what_is_written_while_a_view_is_open() -> None:
     loop, backend, store = filled_store(2500, -1)
     store.compact(store.current_rev, None)
@@ -229,11 +230,13 @@ def test_compaction_that_frees_little_waits_for_an_open_view_despite_writes(writ
     assert backend.size() < store.compactor.quota_bytes
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("percent", [10, 101])
 def test_compaction_adds_no_commits_far_below_or_above_the_quota(percent: int) -> None:
     assert compact_with_quota(300, percent) == compact_with_quota(300, -1)
 
 
+@pytest.mark.tier("ci")
 def test_startup_hash_and_compaction_use_little_memory_with_large_values(tmp_path: Path) -> None:
     size, count = 1 << 20, 60
     path = str(tmp_path / "db")

@@ -127,6 +127,7 @@ class WatchScenario:
                 assert self.stream.in_sync(watch_id) == (self.stream.watchers[watch_id].start_rev <= self.model.rev)
 
 
+@pytest.mark.tier("ci")
 @settings(derandomize=True, max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=5, max_size=40), st.sampled_from([2, 5, 30, 5000]), st.sampled_from([10, 60, 1 << 20]))
 def test_watch_events_match_model_for_random_histories(steps: list[Any], window: int, part_bytes: int) -> None:
@@ -428,6 +429,7 @@ def test_queued_compactions_share_one_timeout_when_waiting_for_readers() -> None
     assert COMPACTION_WAIT_NS <= done[0] <= done[-1] < COMPACTION_WAIT_NS * 1.1
 
 
+@pytest.mark.tier("ci")
 def test_watches_created_in_quick_succession_share_history_scans() -> None:
     member = Member()
     for n in range(500):
@@ -590,6 +592,7 @@ def test_txn_larger_than_response_size_limit_is_sent_in_one_response() -> None:
     assert [len(call[2]) for call in sink.calls] == [2500, 1, 2500]
 
 
+@pytest.mark.tier("ci")
 def test_reading_a_large_revision_releases_the_mapped_pages(monkeypatch) -> None:
     member = Member()
     evictions = []
@@ -603,6 +606,7 @@ def test_reading_a_large_revision_releases_the_mapped_pages(monkeypatch) -> None
     assert (len(sink.seen(0)), len(evictions)) == (40, 2)
 
 
+@pytest.mark.tier("ci")
 def test_large_txn_is_read_over_several_loop_iterations() -> None:
     member = Member()
     member.loop.one_step_per_turn()
@@ -686,6 +690,7 @@ def test_watch_created_during_paused_txn_gets_each_event_once() -> None:
         assert [fields[0] for _, fields, _ in sink.seen(watch_id)] == [b"%05d" % n for n in range(4000)]
 
 
+@pytest.mark.tier("ci")
 def test_large_txn_reaches_many_watchers_incrementally_despite_compaction() -> None:
     member = Member()
     member.loop.one_step_per_turn()
@@ -741,6 +746,7 @@ class CountingSink(Sink):
         return super().ready()
 
 
+@pytest.mark.tier("ci")
 def test_watchers_of_a_blocked_stream_are_not_polled_individually() -> None:
     member = Member(hub=WatchHub(Budgets(), 100))
     member.loop.one_step_per_turn()

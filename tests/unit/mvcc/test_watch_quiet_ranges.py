@@ -42,6 +42,7 @@ def test_cost_of_a_quiet_range_depends_on_its_keys_and_not_on_the_lag(keys):
     assert cost < 2 * keys + 2 * SPAN
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("every", [3, 50])
 def test_watchers_of_one_range_share_their_batches_wherever_they_start(every):
     member = Member(hub=WatchHub(Budgets(), SPAN))

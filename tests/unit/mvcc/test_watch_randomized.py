@@ -182,7 +182,7 @@ class History:
                     assert len(got) == len(wanted)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("first", range(0, SEEDS, 50))
 @pytest.mark.parametrize("batches", [False, True])
 def test_watchers_get_every_event_or_are_canceled_as_compacted(first: int, batches: bool) -> None:

@@ -100,7 +100,7 @@ def pieces(data: bytes, sizes: list[int]) -> list[bytes]:
     return [*found, data]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @settings(max_examples=200, deadline=None)
 @given(appends(), st.lists(st.integers(1, 30), max_size=60))
 def test_append_messages_are_decoded_correctly_for_any_chunk_size(messages: list[Message], sizes: list[int]) -> None:
@@ -122,6 +122,7 @@ def test_raft_messages_are_decoded_correctly_for_any_chunk_size(messages: list[M
     assert [encode_message(message) for message in arrived] == [encode_message(message) for message in messages]
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=300, deadline=None)
 @given(st.binary(max_size=200), st.lists(st.integers(1, 20), max_size=10))
 def test_malformed_input_raises_value_error_or_waits_for_more(data: bytes, sizes: list[int]) -> None:

@@ -158,6 +158,7 @@ def test_response_over_size_limit_is_an_error() -> None:
     assert got == [(0, b"", "response is too long")]
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=100), st.booleans())
 def test_arbitrary_response_bytes_raise_no_exception(data: bytes, valid_head: bool) -> None:

@@ -103,6 +103,7 @@ def test_old_database_is_kept_only_after_a_sign_and_if_there_is_room(case: str) 
     assert (b"old-key" in kept, b"new-key" in kept) == (case == "no id", False)
 
 
+@pytest.mark.tier("ci")
 def test_snapshot_is_not_stored_unless_the_old_id_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, leader, follower = settled()
     for name in set(NAMES) - {follower}:

@@ -43,6 +43,7 @@ def longest_logs_while_writing(cluster: PeerCluster, name: str, count: int = 150
     return longest
 
 
+@pytest.mark.tier("ci")
 def test_log_for_a_stalled_follower_stays_within_the_pool() -> None:
     cluster, leader, follower = limited_cluster()
     cluster.stalled = {follower}
@@ -67,6 +68,7 @@ def test_log_for_a_lagging_follower_uses_only_memory_that_clients_leave_free(cli
     assert bool(cluster.networks[leader].snapshots_sent) == clients_need_memory
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("leads", [False, True])
 def test_member_that_cannot_apply_pauses_replication_and_recovers(leads: bool) -> None:
     cluster, leader, follower = limited_cluster()

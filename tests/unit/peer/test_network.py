@@ -200,6 +200,7 @@ def test_member_serves_serializable_reads_while_loading_a_snapshot(cluster: Peer
     assert seen[-1] == (cluster.servers[leader].store.current_rev, b"new")
 
 
+@pytest.mark.tier("ci")
 def test_member_counts_toward_quorum_while_installing_a_snapshot(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated, other = [name for name in NAMES if name != leader]
@@ -242,6 +243,7 @@ def delay_first_job(cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch, name:
     return held
 
 
+@pytest.mark.tier("ci")
 def test_member_counts_toward_quorum_when_more_snapshots_arrive_during_an_install(
     cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -359,7 +361,7 @@ def test_stalled_stream_is_closed_after_write_timeout_and_reconnects(cluster: Pe
     cluster.wait(cluster.put(stalled, b"again"))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_send_queue_to_stalled_follower_does_not_overflow(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     slow = next(name for name in NAMES if name != leader)
@@ -404,7 +406,7 @@ def burst(cluster: PeerCluster, requester: Server) -> list[Answer]:
     return first + more
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_writes_through_a_follower_wait_for_queue_capacity(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
@@ -420,6 +422,7 @@ def test_writes_through_a_follower_wait_for_queue_capacity(cluster: PeerCluster)
     assert peer.stats.sent_failures == 0
 
 
+@pytest.mark.tier("ci")
 def test_writes_waiting_for_queue_capacity_go_to_the_new_leader(cluster: PeerCluster) -> None:
     old = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != old)]
@@ -814,6 +817,7 @@ def test_snapshot_is_kept_after_sender_disconnects_only_if_complete(
     assert disk.list_dir("snap") == kept
 
 
+@pytest.mark.tier("ci")
 def test_stalled_incoming_snapshot_times_out_and_its_file_is_removed(cluster: PeerCluster) -> None:
     disk = SimDisk(5)
     disk.make_dirs("snap")

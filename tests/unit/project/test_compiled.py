@@ -100,7 +100,7 @@ RULES = [
 ]
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_compiled_modules_avoid_miscompiled_constructs() -> None:
     found = []
     names = compiled_modules()

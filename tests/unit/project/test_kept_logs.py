@@ -28,7 +28,7 @@ def test(running, outcome):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_only_a_failed_test_keeps_the_logs_of_its_running_and_stopped_members(tmp_path):
     (tmp_path / "test_it.py").write_text(TESTS)
     env = {"PYTHONPATH": f"{ROOT}/src:{ROOT}", "TMPDIR": str(tmp_path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}

@@ -243,6 +243,7 @@ setup(ext_modules=[unit], cmdclass=found["cmdclass"], py_modules=[])
 """
 
 
+@pytest.mark.tier("release")
 def test_setup_caches_in_the_named_folder_or_else_in_build(folder, monkeypatch, tmp_path):
     def build_extension(**variables):
         words = [sys.executable, "-c", SETUP, ROOT / "setup.py", "build_ext", "--inplace"]

@@ -59,6 +59,7 @@ def repository(tmp_path):
     return Repository(tmp_path)
 
 
+@pytest.mark.tier("ci")
 def test_gate_runs_everything_again_with_the_same_seeds(repository):
     status, table, ran = repository.check("gate")
     assert (status, table) == (0, dict.fromkeys(TOOL["gate"](), "passed"))
@@ -66,6 +67,7 @@ def test_gate_runs_everything_again_with_the_same_seeds(repository):
     assert repository.check("gate") == (status, table, ran)
 
 
+@pytest.mark.tier("ci")
 def test_gate_goes_on_after_a_failure_and_names_its_log(repository):
     everything = repository.check("gate")[2]
     repository.let("raft-scripts", "echo the cause; exit 1")

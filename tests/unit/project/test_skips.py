@@ -13,7 +13,7 @@ from tests.support.oracle import ROOT, environment
 DELIBERATE = """
 import pytest
 def test_passes(): pass
-def test_slow(): pytest.skip("takes minutes; QUORATE_SLOW=1 (make slow) runs it")
+def test_later_tier(): pytest.skip("runs only with --tier=release")
 @pytest.mark.xfail
 def test_known_failure(): assert False
 """
@@ -29,6 +29,7 @@ def run(folder: Path, strict: str, *words: str, **files: str) -> subprocess.Comp
     return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False, timeout=100)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
 def test_all_unexpected_skips_are_reported(tmp_path: Path, workers: str) -> None:
     one = "import pytest\ndef test_tool(): pytest.skip('no tool')"
@@ -45,6 +46,7 @@ def test_allowed_skips_pass(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.tier("ci")
 def test_any_skip_passes_outside_ci(tmp_path: Path) -> None:
     done = run(tmp_path, "", test_one="import pytest\ndef test_tool(): pytest.skip('no tool')")
     assert done.returncode == 0, done.stdout + done.stderr

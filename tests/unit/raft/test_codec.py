@@ -100,7 +100,7 @@ def test_snapshot_encoding_matches_protobuf(snapshot: Snapshot) -> None:
     assert repr(codec.decode_conf_state(conf_state)) == repr(snapshot.conf_state)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @settings(max_examples=200)
 @given(MESSAGES)
 def test_message_encoding_matches_protobuf(message: Message) -> None:
@@ -199,7 +199,7 @@ def test_deep_nesting_is_a_value_error() -> None:
         codec.decode_message(message)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @settings(max_examples=300)
 @given(MESSAGES, st.integers(0, 200), st.binary(min_size=1, max_size=3))
 def test_corrupt_messages_decode_or_raise_value_error(message: Message, place: int, noise: bytes) -> None:

@@ -127,6 +127,7 @@ class ModelLog:
         return index + len(new)
 
 
+@pytest.mark.tier("ci")
 def test_raft_log_matches_reference_model() -> None:
     rng = random.Random(4)
     for _ in range(150):

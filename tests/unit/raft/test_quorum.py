@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from quorate.raft import quorum
 from quorate.raft.quorum import INFINITY, VOTE_LOST, VOTE_PENDING, VOTE_WON
 
@@ -38,6 +40,7 @@ def model_joint_vote(first: list[int], second: list[int], votes: dict[int, bool]
     return VOTE_WON if results == {VOTE_WON} else VOTE_PENDING
 
 
+@pytest.mark.tier("ci")
 def test_committed_index_matches_brute_force_model() -> None:
     rng = random.Random(1)
     for _ in range(CASES):

@@ -14,6 +14,7 @@ FOLDER = Path(os.environ.get("QUORATE_RAFT_SCRIPTS") or CACHE / "quorate" / "raf
 SCRIPTS = raft_scripts.find_scripts(FOLDER, []) if FOLDER.is_dir() else []
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.skipif(not SCRIPTS, reason=f"no raft scripts in {FOLDER}; make upstream, which needs Go, fetches them")
 @pytest.mark.parametrize("path", SCRIPTS, ids=[str(path.relative_to(FOLDER)) for path in SCRIPTS])
 def test_upstream_raft_script_produces_the_expected_output(path: Path) -> None:

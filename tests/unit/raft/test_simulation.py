@@ -9,13 +9,13 @@ from tests.unit.raft import simulator
 STEPS = 1200
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(50))
 def test_raft_is_safe_and_live_under_random_faults(seed: int) -> None:
     simulator.run(seed, STEPS)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(101, 141, 2))
 def test_raft_with_deferred_messages_is_safe_and_live_under_random_faults(seed: int) -> None:
     simulator.run(seed, STEPS, thrifty=True)

@@ -37,7 +37,6 @@ from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
-from tests.support.tiers import slow
 from tests.unit.recover.three_members import (
     CONTENTS,
     FIRST,
@@ -66,6 +65,7 @@ def test_recovery_keeps_entries_after_the_commit_index() -> None:
     assert replace(inspect(disk, "host", copy_path(before, KEEP)), data_dir="/a") == before
 
 
+@pytest.mark.tier("ci")
 def test_recovery_keeps_entries_that_are_applied_in_chunks() -> None:
     disk = SimDisk()
     delete = InternalRaftRequest(delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
@@ -75,7 +75,7 @@ def test_recovery_keeps_entries_that_are_applied_in_chunks() -> None:
     assert keys_of_sole_member(disk) == [b"last"]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_recovery_keeps_all_entries_when_replay_needs_several_database_commits() -> None:
     disk, keys = SimDisk(), [f"{number:03}" for number in range(2 + (thresholds().unsaved_bytes >> 20))]
     create(disk, [put(key, 1 << 20) for key in keys], 0)
@@ -93,9 +93,9 @@ def test_recovery_raises_the_revision_by_the_requested_amount(bump: int) -> None
     assert keys_of_sole_member(disk) == [b"1", b"2"]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("wal_dir", ["", *slow("/wal")])
-@pytest.mark.parametrize("stride", [5, *slow(1)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("wal_dir", ["", pytest.param("/wal", marks=pytest.mark.tier("release"))])
+@pytest.mark.parametrize("stride", [5, pytest.param(1, marks=pytest.mark.tier("release"))])
 def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: str, stride: int) -> None:
     outcomes = []
     for operation in range(1, 1000, stride):

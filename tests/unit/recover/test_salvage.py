@@ -29,6 +29,7 @@ from quorate.storage.wal_record import WalSnapshot
 from tests.support.data_directories import DB, SEGMENT, database, member, restored, write
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node, new_disk
+from tests.support.tiers import quick_first
 from tests.unit.recover import three_members as three
 
 COUNT = 20
@@ -182,7 +183,7 @@ def test_member_and_recover_give_the_same_diagnosis(case: str) -> None:
     assert str(refusal.value) in text.survivors(make_plan([inspect(disk, "host", "d")]), [])
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", quick_first(range(40)))
 def test_interrupted_recovery_of_damaged_files_can_be_repeated(seed: int) -> None:
     rng = random.Random(seed)
     steps, count, may_lose = rng.choice(list(CASES.values()))

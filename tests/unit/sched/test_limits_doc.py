@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from quorate.sched import limit_table, limits
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -24,6 +26,7 @@ INTERNAL = {
 INDIRECT = {"HANDSHAKE_NS", "max_concurrent_streams", "streams_grow", "slice_ns", "checks_tls_pings"}
 
 
+@pytest.mark.tier("ci")
 def test_limits_page_matches_the_generator_output() -> None:
     result = subprocess.run([sys.executable, GENERATOR, "--check"], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stderr

@@ -23,6 +23,7 @@ from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND, member_loop
 from tests.support.node import Answer, ClusterBootstrap
 from tests.support.peer_cluster import NAMES, PeerCluster, put, read
+from tests.support.tiers import quick_first
 
 
 def grant(server: Server, ttl: int) -> Answer:
@@ -64,6 +65,7 @@ def test_all_members_come_to_the_same_state(cluster: PeerCluster) -> None:
     assert sorted(names) == list(NAMES)
 
 
+@pytest.mark.tier("ci")
 def test_a_member_with_a_backlog_of_more_than_5000_entries_refuses_requests(cluster: PeerCluster) -> None:
     leader, lagging = cluster.leader_server(), cluster.followers()[0]
     # Keep enough of the Raft log that the lagging member catches up from entries instead of a snapshot.
@@ -589,7 +591,7 @@ def test_downgrade_lowers_cluster_and_storage_version_on_all_members(cluster: Pe
     assert len(cluster.hashes()) == 1
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", quick_first(range(20)))
 @pytest.mark.usefixtures("small_wal_segments")
 def test_power_loss_during_first_start_never_leaves_partial_bootstrap_entries(seed: int) -> None:
     urls = {f"m{number}": [f"http://127.0.0.1:{12380 + number}"] for number in range(5)}

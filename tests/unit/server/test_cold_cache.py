@@ -171,6 +171,7 @@ SCANS = {
 }
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", SCANS)
 def test_scan_prefetches_every_page_and_finishes_even_if_none_stays_cached(files, name):
     warm, cold, thrashing = (started(files) for _ in range(3))
@@ -316,6 +317,7 @@ def test_load_preloads_only_a_file_that_fits_in_half_of_the_memory(files, files_
     assert bool(advances) == preloads
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("scan", "message"), [(compaction, "still compacting"), (defragmentation, "still defragmenting")]
 )

@@ -25,6 +25,7 @@ def noisy_attempts(rng, data, glitch):
         yield samples
 
 
+@pytest.mark.tier("ci")
 def test_only_members_with_other_data_than_a_quorum_are_outvoted():
     found = 0
     for seed in range(2000):

@@ -316,6 +316,7 @@ def test_raft_membership_is_correct_if_snapshot_database_is_ahead_of_snapshot_in
     assert sorted(follower.server.cluster.members) == sorted([leader.server.member_id, second])
 
 
+@pytest.mark.tier("ci")
 def test_conf_change_queued_after_a_long_write_does_not_outlive_a_newer_snapshot() -> None:
     ahead = Node().start()
     for number in range(60):

@@ -100,6 +100,7 @@ def operations(inline: bool) -> int:
     return disk.operations - before
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("inline", [True, False])
 @pytest.mark.parametrize("part", range(4))
 def test_acknowledged_writes_survive_power_loss(
@@ -117,6 +118,7 @@ def test_acknowledged_writes_survive_power_loss(
         check(reference, run, disk, cut)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("end", ["killed", "failed"])
 def test_state_recovered_after_a_kill_or_failed_fsync_survives_power_loss(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], end: str
@@ -198,7 +200,7 @@ def first_start_operations() -> int:
     return disk.operations
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_member_recovers_from_power_loss_at_any_point_of_its_first_run(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
 ) -> None:
@@ -214,7 +216,7 @@ def test_member_recovers_from_power_loss_at_any_point_of_its_first_run(
         check(reference, run, disk, cut)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_writes_survive_power_loss_after_a_killed_first_start(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
 ) -> None:

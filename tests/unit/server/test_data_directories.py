@@ -53,6 +53,7 @@ def test_other_files_in_the_wal_directory_survive_start_and_restart() -> None:
     assert {disk.content(path) for path in OTHER_FILES} == {b"other"}
 
 
+@pytest.mark.tier("ci")
 def test_a_first_start_in_a_shared_wal_directory_survives_a_power_cut_at_any_point() -> None:
     whole = shared_disk()
     before = whole.operations
@@ -141,7 +142,7 @@ def test_the_wal_of_an_earlier_restore_is_refused(token: str, snapshot_count: in
         Node(disk)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_a_restored_member_starts_after_a_power_cut_at_any_point() -> None:
     def live(disk: SimDisk) -> Node:
         node = Node(disk, ServerConfig(snapshot_count=3)).start()

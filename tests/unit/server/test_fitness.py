@@ -14,6 +14,7 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.autopilot_peer_pb2 import Effort
 from quorate.server.autopilot.fitness import SLOW_CPU, SLOW_DISK, Fitness, MoveLimit
 from quorate.server.autopilot.meter import Meter
+from tests.support.tiers import quick_first
 
 
 @dataclass(frozen=True)
@@ -176,7 +177,7 @@ def test_delayed_message_does_not_prolong_the_pause() -> None:
     assert limit.allows(60 * SECOND)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", quick_first(range(20)))
 def test_only_sustained_slowness_of_the_leader_alone_causes_a_move(seed: int) -> None:
     rng = random.Random(seed)
     members = rng.choice((3, 5))

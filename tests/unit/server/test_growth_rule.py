@@ -10,6 +10,7 @@ import pytest
 from quorate.base.units import SECOND
 from quorate.mvcc.record_sample import Pick
 from quorate.server.autopilot.growth_rule import GrowthRule, Usage
+from tests.support.tiers import quick_first
 
 KINDS = [f"/registry/{kind}/default/" for kind in ("pods", "secrets", "configmaps", "services", "jobs")]
 PODS = "/registry/pods/web/"
@@ -63,7 +64,8 @@ class Model:
             self.wait()
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("seed", quick_first(range(30)))
 def test_leaks_are_limited_late_kept_by_new_leaders_and_lifted(seed: int) -> None:
     rng = random.Random(seed)
     model = Model(rng.randrange(5, 60))

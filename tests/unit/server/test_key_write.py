@@ -113,7 +113,7 @@ def test_fast_path_decodes_raft_entries_like_protobuf() -> None:
     assert 2000 < accepted < 15_000
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("auth", [False, True])
 def test_fast_and_general_write_paths_have_the_same_effects(tmp_path: Path, auth: bool) -> None:
     rng = random.Random(auth)

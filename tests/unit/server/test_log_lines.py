@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long  # These tests are slow, because their fixture parses the whole source tree.
+pytestmark = pytest.mark.tier("ci")  # These tests are slow, because their fixture parses the whole source tree.
 
 SOURCE = Path(__file__).resolve().parents[3] / "src" / "quorate"
 LEVELS = {"debug", "info", "warn", "error", "fatal"}
@@ -46,6 +46,7 @@ def nodes() -> list[tuple[str, ast.Constant | ast.Call]]:
     ]
 
 
+@pytest.mark.tier("release")
 def test_go_files_named_as_log_callers_exist_in_etcd(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
     known = {*ETCD_FILES.split(), *ETCD_3_5_FILES.split()}
     callers = [

@@ -246,7 +246,7 @@ def test_sort_buffer_is_limited_by_the_memory_budget(in_txn: bool, limit: int) -
     assert node.server.reads.responses.memory.used == 0
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("list_keys", [True, False])
 def test_lease_and_lease_key_lists_are_limited_by_the_memory_budget(list_keys: bool) -> None:
     node = Node(config=ServerConfig(max_response_memory_bytes=4 << 20)).start()

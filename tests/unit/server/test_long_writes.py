@@ -24,6 +24,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import DELETE_RANGE, LEASE_REVOKE, PUT, TXN
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Answer, Node
+from tests.support.tiers import quick_first
 from tests.unit.mvcc.fakes import Sink
 from tests.unit.server.readers import Reader
 
@@ -191,7 +192,7 @@ def test_renewal_during_lease_revocation_returns_ttl_0_after_the_revocation() ->
     assert refused.value is LEASE_NOT_FOUND
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", quick_first(range(10)))
 def test_write_results_do_not_depend_on_the_chunk_size(seed: int) -> None:
     """Two members apply the same transactions and compactions, one in small chunks and the other in one step."""
     rng = random.Random(seed)
@@ -337,6 +338,7 @@ def test_write_is_applied_even_if_its_response_exceeds_the_memory_budget() -> No
 
 
 # `part` is the number of keys written per time slice. With 1, a txn needs several slices; with 2,000, only one.
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("part", [1, 2_000])
 def test_apply_is_throttled_when_database_commits_are_slow(part: int) -> None:
     node = Node(config=ServerConfig(write_part_keys=part)).start()

@@ -22,6 +22,7 @@ from quorate.storage.snapfile import SaveTimes, snap_db_name
 from tests.support.data_directories import DB, SEGMENT, database, member, restored, write
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node, new_disk
+from tests.support.tiers import quick_first
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -80,7 +81,7 @@ def test_database_of_etcd_3_5_is_replayed_from_the_beginning_if_its_snap_file_wa
     assert keys(member(disk, replay=True)) == wanted
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", quick_first(range(30)))
 def test_replay_survives_repeated_power_cuts(seed: int) -> None:
     rng = random.Random(seed)
     disk, wanted = with_old_database(rng.choice([0, 1, 12]))

@@ -114,6 +114,7 @@ def test_large_stream_message_is_sorted_and_encoded_in_small_chunks(
     assert reader.length == sum(reader.pieces)
 
 
+@pytest.mark.tier("ci")
 def test_client_that_does_not_read_gets_one_message_and_uses_bounded_memory() -> None:
     node = filled(keys=3)
     for number in range(200):

@@ -12,10 +12,11 @@ from quorate.proto.rpc_pb2 import RangeRequest, RequestOp, TxnRequest
 from quorate.server.shared.config import ServerConfig
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Node
+from tests.support.tiers import quick_first
 from tests.unit.server.readers import Client, at_once, random_range
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", quick_first(range(24)))
 def test_reads_interleaved_with_writes_match_uninterrupted_reads(seed: int) -> None:
     rng = random.Random(seed)
     page_bytes = rng.choice([50, 500, 1 << 20])

@@ -143,6 +143,7 @@ def finish(applier: Applier) -> None:
         applier.resume()
 
 
+@pytest.mark.tier("ci")
 def test_a_transaction_is_executed_however_deep_it_nests() -> None:
     lines = Lines()
     node = Node(log=lines)

@@ -26,6 +26,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.sim.auth_model import Refused
 from quorate.sim.model import Model
 from tests.support.node import Node
+from tests.support.tiers import quick_first
 from tests.unit.server.readers import txn_at_once
 
 KEYS = [b"a", b"b", b"bb", b"c", b"d"]
@@ -114,7 +115,7 @@ def apply(model: Model, **request: object) -> object:
     return applied.error or applied.response
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", quick_first(range(12)))
 def test_random_transactions_match_the_reference_model(seed: int) -> None:
     rng = random.Random(seed)
     parts = ServerConfig(range_part_rows=seed % 3 + 1, write_part_keys=(1, 2, 5, 2_000)[seed % 4])

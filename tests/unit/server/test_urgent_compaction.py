@@ -108,6 +108,7 @@ def test_defragmentation_frees_what_a_waiting_compaction_deletes(cluster: PeerCl
     assert call.outcome() == (0, True)
 
 
+@pytest.mark.tier("ci")
 def test_compaction_keeps_waiting_for_the_backup_agent(cluster: PeerCluster) -> None:
     leader = cluster.leader_server()
     agent = lagging(cluster, leader, agent=True)

@@ -13,6 +13,7 @@ from quorate.sched.limits import QUEUED_READS_BYTES
 from quorate.server.shared.entry import TXN
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.node import Node
+from tests.support.tiers import quick_first
 from tests.unit.server.readers import Client, Reader, at_once, filled, limit_actions, random_range
 
 ALL = RangeRequest(key=b"k", range_end=b"l")
@@ -54,6 +55,7 @@ def assert_idle(node: Node) -> None:
     assert node.server.reads.responses.queue.first is None
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("request_", [SORTED, LIST])
 def test_reads_that_wait_for_their_clients_turn_hold_little_memory(request_: RangeRequest | TxnRequest) -> None:
     node = filled(0, range_part_rows=5)
@@ -71,7 +73,7 @@ def test_reads_that_wait_for_their_clients_turn_hold_little_memory(request_: Ran
     assert_idle(node)
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", quick_first(range(16)))
 def test_concurrent_reads_have_the_same_outcome_as_each_alone(seed: int) -> None:
     rng = random.Random(seed)
     node = filled(0, range_part_rows=rng.choice([3, 10, 1000]), max_response_memory_bytes=rng.choice([6_000, 15_000]))

@@ -49,6 +49,7 @@ def test_reads_see_pending_writes_as_well_as_committed_data() -> None:
     check(disk)
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30))
 def test_paginated_range_matches_single_range_read(seed: int) -> None:
@@ -152,6 +153,7 @@ def test_commit_requests_are_merged_and_call_back_when_durable() -> None:
     assert backend.commits == before + 2
 
 
+@pytest.mark.tier("ci")
 def test_large_commit_is_built_incrementally_while_reads_and_writes_continue() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop, BackendOptions(batch_limit=1 << 30, build_steps=1))
@@ -207,6 +209,7 @@ def test_snapshot_install_waits_for_commit_in_progress() -> None:
     check(disk)
 
 
+@pytest.mark.tier("ci")
 def test_consistent_index_is_committed_atomically_with_applied_entries() -> None:
     """etcd issue 13766: every kind of commit must save the consistent index in the same transaction as the data."""
     disk, loop = SimDisk(), FakeLoop()
@@ -528,6 +531,7 @@ class Model:
             assert self.backend.range(name, b"", b"") == sorted(changes.items())
 
 
+@pytest.mark.tier("ci")
 @given(operations)
 @settings(max_examples=150, deadline=None)
 def test_backend_matches_dict_model_after_random_operations(run: list[tuple]) -> None:
@@ -542,7 +546,7 @@ def test_backend_matches_dict_model_after_random_operations(run: list[tuple]) ->
 # Tests of crash recovery
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(60))
 def test_after_a_power_cut_the_file_is_one_of_the_committed_states(seed: int) -> None:
     """After a power failure during commits or defragmentation, the file is intact and has all acknowledged writes."""

@@ -79,6 +79,7 @@ def test_defrag_shrinks_the_file_and_keeps_all_data() -> None:
     assert Backend(loop, disk, "d/db", LOG).get(KEY, rev(9999)) == b"after"
 
 
+@pytest.mark.tier("ci")
 def test_defrag_leaves_hard_linked_backup_intact() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop, 40_000)
@@ -226,6 +227,7 @@ class SyncRecordingDisk(SimDisk):
         return file
 
 
+@pytest.mark.tier("ci")
 def test_defrag_limits_bytes_per_fsync() -> None:
     disk, loop = SyncRecordingDisk(), FakeLoop()
     backend = start(disk, loop)
@@ -250,6 +252,7 @@ class CountingKey(bytes):
         return bytes(self) < bytes(other)
 
 
+@pytest.mark.tier("ci")
 def test_keys_changed_during_defrag_are_sorted_incrementally() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop)
@@ -349,6 +352,7 @@ class SpaceRecordingDisk(SimDisk):
         self.min_free = min(self.min_free, self.free_space(path) - max(more, 0))
 
 
+@pytest.mark.tier("ci")
 def test_defrag_aborts_before_it_fills_the_disk() -> None:
     disk, loop = SpaceRecordingDisk(), FakeLoop()
     backend = fragmented(disk, loop, 40_000)

@@ -119,6 +119,7 @@ entries_strategy = st.lists(
 )
 
 
+@pytest.mark.tier("ci")
 @given(st.integers(0, 2**32 - 1), entries_strategy)
 def test_record_framing_matches_protobuf_reference(crc: int, entries: list[Entry]) -> None:
     framer = Framer(crc)
@@ -546,6 +547,7 @@ def build(disk: SimDisk, count: int = 6, size: int = 60) -> tuple[bytes, list[En
     return disk.content(tail_path(disk))[:end], entries
 
 
+@pytest.mark.tier("ci")
 def test_wal_truncated_at_any_byte_is_repaired_to_a_prefix() -> None:
     disk = SimDisk()
     content, entries = build(disk)
@@ -583,6 +585,7 @@ def ends_of_records(content: bytes) -> list[int]:
     return ends
 
 
+@pytest.mark.tier("ci")
 def test_zeroed_wal_tail_yields_a_prefix_of_entries_or_corrupt_error() -> None:
     disk = SimDisk()
     content, entries = build(disk, count=12, size=120)
@@ -662,6 +665,7 @@ def test_corruption_in_an_earlier_segment_is_never_repaired() -> None:
         reopen(disk)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("part", range(4))
 def test_flipped_bit_never_silently_changes_or_loses_entries(part: int) -> None:
     """A flipped bit anywhere in the WAL is either harmless (in padding) or raises CorruptError."""
@@ -755,7 +759,7 @@ def test_opening_the_wal_makes_unsynced_entries_durable(end: str, seed: int) -> 
     assert contents.hard_state.term == 2
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(150))
 def test_acknowledged_entries_survive_power_cuts(seed: int) -> None:
     rng = random.Random(seed)

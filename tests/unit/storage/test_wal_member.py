@@ -127,7 +127,7 @@ class Follower:
         self.wal.save(contents.hard_state, [])
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(100))
 def test_follower_recovers_a_valid_raft_log_after_random_crashes(seed: int) -> None:
     rng = random.Random(seed)

@@ -210,6 +210,7 @@ RESETS = {
 }
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("how", RESETS)
 @pytest.mark.parametrize("streams", [0, 1_000_000])
 def test_rapid_reset_attack_pauses_reading(how, streams):

@@ -64,6 +64,7 @@ class Client:
         self.read(self.server.wait(seconds))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("path", "seconds"), [(BIDI, 1), (HANG, 2)])
 def test_lasting_streams_raise_the_allowance_until_they_end(path, seconds):
     client = Client()
@@ -83,6 +84,7 @@ def test_lasting_streams_raise_the_allowance_until_they_end(path, seconds):
     client.fill(path, 11_000)
 
 
+@pytest.mark.tier("ci")
 def test_allowance_stays_while_the_budget_is_short_and_the_delay_is_counted():
     client = Client()
     client.server.stats.requests.limit = 200 * MIB

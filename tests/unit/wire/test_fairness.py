@@ -272,6 +272,7 @@ def test_large_requests_count_toward_memory_budget_until_their_calls_finish(kind
     assert server.stats.requests.used == 0
 
 
+@pytest.mark.tier("ci")
 def test_window_size_changes_hit_the_flood_limit_sooner_with_many_open_streams():
     server = Server()
     server.conn.receive(frames.PREFACE + frames.settings_frame([]))

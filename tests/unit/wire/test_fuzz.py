@@ -60,7 +60,7 @@ def close_and_check_for_leaks(conn):
     assert conn.streams == {}
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_server_survives_random_frames(pieces, step):
@@ -80,7 +80,7 @@ def test_server_survives_random_frames(pieces, step):
         assert method.started == sum(method.handled), path
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_client_survives_random_frames(pieces, step):
@@ -98,6 +98,7 @@ def test_client_survives_random_frames(pieces, step):
     assert len(ends) == 3
 
 
+@pytest.mark.tier("ci")
 @given(st.binary(max_size=300))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_server_survives_random_bytes(data):
@@ -135,6 +136,7 @@ HTTP1 = st.lists(
 )
 
 
+@pytest.mark.tier("ci")
 @given(HTTP1, st.integers(1, 60))
 @example([b"CONNECT a:1 HTTP/1.1\r\n", b"Host: h\r\n", b"\r\n"], 60)
 @settings(max_examples=EXAMPLES, deadline=None)

@@ -44,6 +44,7 @@ def test_invalid_timeout_has_same_error_text_as_in_grpc_go(value, text):
     assert str(caught.value) == text
 
 
+@pytest.mark.tier("ci")
 @given(st.integers(1, 2**62))
 def test_formatted_timeout_is_rounded_up_only_slightly(timeout_ns):
     again = grpc.parse_timeout(grpc.format_timeout(timeout_ns))
@@ -63,6 +64,7 @@ def test_percent_encoding_matches_grpc_go():
     assert grpc.decode_text(b"a%zz%4") == "a%zz%4"
 
 
+@pytest.mark.tier("ci")
 def test_gunzip_enforces_the_size_limit():
     assert grpc.gunzip(gzip.compress(b"abc"), 3) == b"abc"
     with pytest.raises(RpcError) as caught:

@@ -111,6 +111,7 @@ def send(wire: Wire, stream: int, data: bytes, padding: int | None) -> None:
         wire.transfer()
 
 
+@pytest.mark.tier("ci")
 @given(STEPS)
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_server_handles_random_traffic_from_h2_client(steps):
@@ -180,7 +181,7 @@ SERVER_STEPS = st.lists(
 )
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @given(SERVER_STEPS)
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_client_handles_random_traffic_from_h2_server(steps):

@@ -33,6 +33,7 @@ def test_documented_header_block_is_decoded_and_added_to_dynamic_table():
     assert decoder.generation == 1
 
 
+@pytest.mark.tier("ci")
 @given(LISTS, st.booleans(), st.lists(st.integers(0, 4096), max_size=4))
 @settings(max_examples=150, deadline=None)
 def test_decoder_reads_output_of_hpack_library(blocks, huffman, sizes):
@@ -45,6 +46,7 @@ def test_decoder_reads_output_of_hpack_library(blocks, huffman, sizes):
         assert decoder.decode(encoder.encode(tuples, huffman=huffman)) == [(n, v) for n, v, _ in fields]
 
 
+@pytest.mark.tier("ci")
 @given(st.lists(st.binary(max_size=40), min_size=1, max_size=6))
 @example([b"\x20" * MAX_RESIZES])
 @example([b"\x20" * (MAX_RESIZES + 1)])
@@ -73,6 +75,7 @@ def test_decoder_agrees_with_hpack_library_on_arbitrary_bytes(blocks):
             return
 
 
+@pytest.mark.tier("ci")
 @given(st.lists(st.tuples(st.sampled_from([b":status", b"content-type", b"grpc-message", b"x-y"]), VALUES)))
 @settings(deadline=None)
 def test_encoded_headers_are_valid_and_do_not_use_the_dynamic_table(fields):
@@ -155,6 +158,7 @@ def test_shared_huffman_cache_is_bounded_and_excludes_auth_tokens():
     assert len(headers._shared) <= headers.HUFFMAN_MEMO_COUNT
 
 
+@pytest.mark.tier("ci")
 def test_huffman_decoding_matches_hpack_library():
     rng = random.Random(5)
     encoder = hpack.huffman.HuffmanEncoder(REQUEST_CODES, REQUEST_CODES_LENGTH)

@@ -2,6 +2,8 @@
 
 from functools import lru_cache
 
+import pytest
+
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import FLAG_END_HEADERS, FLAG_END_STREAM
@@ -39,6 +41,7 @@ def test_window_updates_for_many_pending_calls_are_not_a_flood():
     assert len(server.conn.streams) == 9000
 
 
+@pytest.mark.tier("ci")
 def test_canceling_all_calls_at_once_keeps_the_connection_open():
     for path, message in (("/test.Echo/Hang", b""), ("/test.Echo/Bidi", b"m")):
         server = connected_server()
@@ -54,6 +57,7 @@ def test_canceling_all_calls_at_once_keeps_the_connection_open():
         assert server.conn.streams == {}
 
 
+@pytest.mark.tier("ci")
 def test_any_number_of_streams_can_be_canceled_after_a_response():
     server = connected_server()
     for stream in range(1, 60_000, 2):

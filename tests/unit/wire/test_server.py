@@ -50,6 +50,7 @@ def test_repeated_calls_use_the_cached_header_block():
     assert len(peer.server.conn._heads) == 1
 
 
+@pytest.mark.tier("ci")
 def test_header_cache_stays_correct_when_the_hpack_table_changes():
     peer = Peer()
     for number in range(400):
@@ -768,6 +769,7 @@ def test_streamed_uploads_can_be_paused():
     assert peer.data[stream] == b"%d" % window
 
 
+@pytest.mark.tier("ci")
 def test_memory_for_paused_uploads_is_bounded():
     peer = Peer()
     uploads = Uploads()
@@ -844,6 +846,7 @@ def test_requests_with_different_timeouts_share_a_header_cache_entry_but_are_sti
     assert peer.resets[stream] == frames.PROTOCOL_ERROR
 
 
+@pytest.mark.tier("ci")
 def test_finished_calls_leave_nothing_for_the_garbage_collector():
     def live_calls():
         return {each for each in gc.get_objects() if isinstance(each, (RpcStream, Http2Call))}

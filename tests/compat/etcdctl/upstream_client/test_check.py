@@ -10,7 +10,7 @@ import pytest
 from tests.compat.etcdctl.perf_verdict import check_verdict
 from tests.support.oracle import Member, running
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process, pytest.mark.slow]
+pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
 
 def check(member: Member, *words: str) -> tuple[str, int]:

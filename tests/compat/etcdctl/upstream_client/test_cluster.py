@@ -18,7 +18,7 @@ from tests.compat.members import running_single
 from tests.support.oracle import Member, upstream_binary
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 
 @pytest.fixture(autouse=True)
@@ -69,6 +69,7 @@ def test_lease_keep_alive_prints_each_renewal(servers: ServerComparison) -> None
     servers.finish(jobs, 2)
 
 
+@pytest.mark.tier("release")
 def test_expired_lease_deletes_its_key(servers: ServerComparison) -> None:
     outcomes = servers.run("lease", "grant", "4")
     servers.save("dying", r"lease (\w+) granted", outcomes)
@@ -108,6 +109,7 @@ def test_election_passes_leadership_to_next_candidate(servers: ServerComparison)
     servers.run("elect")
 
 
+@pytest.mark.tier("release")
 def test_member_and_endpoint_commands_print_the_same_for_both_servers(servers: ServerComparison) -> None:
     for mode in ("simple", "table", "json", "fields"):
         servers.run("member", "list", "-w", mode, code=0)
@@ -157,6 +159,7 @@ def test_defrag_alarm_and_snapshot_print_the_same_for_both_servers(servers: Serv
     servers.run("snapshot", "save", "/nonexistent/dir/backup.db")
 
 
+@pytest.mark.tier("release")
 def test_nospace_alarm_blocks_writes_until_disarmed() -> None:
     servers = ServerComparison.with_flags("--quota-backend-bytes=1000000")
     try:

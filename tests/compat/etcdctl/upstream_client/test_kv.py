@@ -12,7 +12,7 @@ from tests.compat.etcdctl.comparison import (
     wait_watchers,
 )
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 KEYS = ("a", "a1", "a2", "b", "b/x", "c")
 
@@ -60,6 +60,7 @@ def test_request_size_limit_is_the_same_for_both_servers(servers: ServerComparis
     servers.run("del", "nearly")
 
 
+@pytest.mark.tier("release")
 def test_get_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
     servers.prepare(fill)
     for args in (
@@ -133,6 +134,7 @@ def test_del_prints_the_same_for_both_servers(servers: ServerComparison) -> None
     servers.run("del")
 
 
+@pytest.mark.tier("release")
 def test_txn_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
     servers.prepare(fill)
     for compares, success, failure in itertools.product(

@@ -12,7 +12,7 @@ from quorate.proto import rpc_pb2 as pb
 from tests.compat.etcdctl.comparison import ServerComparison, Setup
 from tests.support.oracle import upstream_binary
 
-pytestmark = [pytest.mark.oracle, pytest.mark.process]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 SERVER_SPECIFIC_FIELDS = ("cluster_id", "member_id", "raft_term")
 

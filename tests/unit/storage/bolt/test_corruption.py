@@ -112,7 +112,7 @@ def flip(content: bytes, byte: int, bit: int) -> bytes:
     return bytes(corrupt)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", ["branch", "leaf"])
 def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str) -> None:
     content = sample()
@@ -143,7 +143,7 @@ def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str)
     assert found > 20
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_flipped_bits_in_page_data_raise_only_corrupt_error() -> None:
     content = sample()
     rng = random.Random(4)
@@ -157,7 +157,7 @@ def test_flipped_bits_in_page_data_raise_only_corrupt_error() -> None:
                     rewrite(corrupt)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_corrupt() -> None:
     content = sample()
     db = open_bytes(content)
@@ -185,7 +185,7 @@ def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_co
         open_bytes(both)
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 def test_random_corruption_raises_no_unexpected_exception() -> None:
     content = sample()
     rng = random.Random(9)

@@ -152,6 +152,7 @@ def test_a_crash_leaves_the_old_or_the_new_state(change: Callable[[WriteTx], Non
                 assert state == recorded.new
 
 
+@pytest.mark.tier("ci")
 def test_meta_page_torn_at_any_byte_leaves_the_old_or_the_new_state() -> None:
     recorded = RecordedCommit(append, False)
     kind, number, data = recorded.operations[-2]
@@ -193,6 +194,7 @@ def check_failed_write(at: int) -> None:
     assert plain_db(db) == old
 
 
+@pytest.mark.tier("ci")
 def test_database_stays_consistent_over_many_interrupted_commits() -> None:
     """Each commit is interrupted at a random point, and the next commit runs on the recovered file."""
     rng = random.Random(11)

@@ -20,6 +20,7 @@ from quorate.storage.schema import KEY
 from tests.support.backend import committed, start
 from tests.support.bolt import assert_clean, commit, fill_revisions, new_db, plain_db, revision, sample_db
 from tests.support.fakes.loop import FakeLoop
+from tests.support.tiers import quick_first
 
 Part = tuple[list[tuple[bytes, bytes]], bytes]
 
@@ -40,6 +41,7 @@ def random_key(rng: random.Random) -> bytes:
     return prefix + bytes(rng.choices(b"\x00ab\x7f\x80\xff", k=3))
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", range(4))
 def test_lookups_and_cursors_match_a_model_while_pages_are_reused(seed: int) -> None:
     rng = random.Random(seed)
@@ -93,7 +95,7 @@ def test_the_cache_of_branch_pages_is_bounded() -> None:
     assert len(db.pages.branches) == 2, "only the path of this lookup is left"
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", quick_first(range(6)))
 def test_changes_in_bulk_match_a_model(seed: int) -> None:
     """Delete keys in ascending and in random order, and append up to thousands of keys to one leaf page at once."""
     rng = random.Random(seed)
@@ -129,6 +131,7 @@ def read_all(tree: Tree) -> Part:
     return drain(TreeCursor(tree, b"", b"", 1000))
 
 
+@pytest.mark.tier("ci")
 def test_cursor_and_range_read_give_the_same_result_on_corrupt_pages() -> None:
     disk, db = sample_db()
     rng, buffer = random.Random(1), disk.files["db"].buffer

@@ -311,6 +311,7 @@ def test_compacted_copy_has_all_data_and_no_free_pages() -> None:
         assert_clean(clone)
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=20, deadline=None)
 @given(st.integers(0, 1 << 30))
 def test_compacted_copy_of_random_database_matches_model(seed: int) -> None:
@@ -332,6 +333,7 @@ def test_database_copy_with_four_pages_is_not_mistaken_for_a_new_empty_file() ->
     assert plain_db(clone) == plain_db(db)
 
 
+@pytest.mark.tier("ci")
 def test_compacted_copy_of_large_database_packs_pages_densely() -> None:
     _, db = new_db(1024)
     tx = db.begin_write()
@@ -416,6 +418,7 @@ def lowest_run(states: bytearray, count: int) -> int:
     return 0
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30))
 def test_freelist_matches_reference_model(seed: int) -> None:

@@ -19,7 +19,7 @@ from tests.support.bolt import assert_clean, commit, copy_of, new_db, open_bytes
 from tests.unit.storage.bolt.model import DeepTree, Run, assert_balanced, random_key, random_value
 
 
-@pytest.mark.long
+@pytest.mark.tier("ci")
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30), st.sampled_from([1024, 1024, 4096]), st.integers(1, 12))
 def test_random_transactions_match_model(seed: int, page_size: int, count: int) -> None:
@@ -76,6 +76,7 @@ def test_old_file_with_one_child_branches_stays_usable_and_defragmentation_repai
         tree.commit(tree.next_changes())
 
 
+@pytest.mark.tier("ci")
 @settings(max_examples=15, deadline=None)
 @given(st.integers(0, 1 << 30))
 def test_range_reads_match_a_sorted_list(seed: int) -> None:
