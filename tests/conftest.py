@@ -34,9 +34,9 @@ FIRST = (
 
 pytest_plugins = [
     "quorate.testing.fixtures",
+    "tests.support.tiers",  # before skips, which imports it
     "tests.support.skips",
     "tests.support.strict_members",
-    "tests.support.tiers",
 ]
 
 oracle.use_fork_server = sys.platform == "linux"
