@@ -81,7 +81,6 @@ def test_copy_stays_out_without_any_setting():
         assert copy.log().count("its data directory is a copy: another process answers") == 2
 
 
-@pytest.mark.tier("release")
 def test_copy_with_a_long_wal_becomes_a_separate_cluster_with_force_new_cluster():
     with cluster(["quorate"] * 3) as members:
         original, copy, _ = members.members

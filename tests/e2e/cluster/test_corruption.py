@@ -18,7 +18,7 @@ from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 INITIAL_CHECK = "--feature-gates=InitialCorruptCheck=true"
 PERIODIC_CHECK = "--corrupt-check-time=1s"
@@ -42,6 +42,7 @@ def tamper(member: Member, key: bytes) -> None:
     backend.close()
 
 
+@pytest.mark.tier("release")
 def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> None:
     with cluster(["quorate", "quorate", "upstream"], [INITIAL_CHECK, PERIODIC_CHECK]) as made:
         corrupted = made.members[1]
@@ -105,6 +106,7 @@ def test_healthy_members_restart_beside_a_diverged_one_with_the_static_pods_sett
         assert "its keys differ" in readiness(diverged)
 
 
+@pytest.mark.tier("release")
 def test_member_that_no_longer_differs_serves_again_under_an_upstream_leader() -> None:
     with mixed_cluster() as made:
         healthy, diverged, upstream = made.start().members
