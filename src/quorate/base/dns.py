@@ -111,8 +111,15 @@ class Names:
 
     def tcp_address(self, host_port: str) -> str:
         """Return "address:port" for "host:port", with the host's first address. Raises LookupFailedError."""
+        return self.tcp_addresses(host_port)[0]
+
+    def tcp_addresses(self, host_port: str) -> list[str]:
+        """Like `tcp_address`, for the host's first address of each family, IPv4 first."""
         host, _, port = host_port.rpartition(":")
-        return join_host_port(self.addresses(host.strip("[]"))[0], port)
+        first_of_family: dict[bool, str] = {}
+        for address in self.addresses(host.strip("[]")):
+            first_of_family.setdefault(":" in address, join_host_port(address, port))
+        return list(first_of_family.values())
 
     def reverse(self, address: str) -> list[str]:
         """Return every name of an IP address: those in the hosts file, else its PTR records.

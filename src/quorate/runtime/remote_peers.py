@@ -44,10 +44,10 @@ class RemotePeers(PeerProbe):
         deadline = time.monotonic() + limit_ns / SECOND
         names = Names()
 
-        def resolve(host_port: str) -> str:
+        def resolve(host_port: str) -> list[str]:
             while True:
                 try:
-                    address = names.tcp_address(host_port)
+                    addresses = names.tcp_addresses(host_port)
                 except LookupFailedError as error:
                     fields: dict[str, object] = {"host": host_port, "retry-interval": "1s", "error": str(error)}
                     self._log.warn(_NETUTIL, "failed to resolve URL Host", **fields)
@@ -55,8 +55,8 @@ class RemotePeers(PeerProbe):
                         raise ResolveError(str(error)) from None
                     time.sleep(RESOLVE_RETRY_S)
                 else:
-                    self._log.info(_NETUTIL, "resolved URL Host", host=host_port, resolved_addr=address)
-                    return address
+                    self._log.info(_NETUTIL, "resolved URL Host", host=host_port, resolved_addr=addresses[0])
+                    return addresses
 
         return resolve
 

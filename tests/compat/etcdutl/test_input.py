@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import io
 import lzma
+import socket
 import tarfile
 import tempfile
 from collections.abc import Callable
@@ -12,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.dns import Names
 from quorate.cli.etcdutl.compressed import SnapshotDisk, zstd_module
+from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.interfaces import NullLog
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions, restore
@@ -111,6 +114,10 @@ def test_restore_accepts_wal_dir_that_holds_only_lost_and_found(pair: Pair) -> N
     assert (folder / "wal/lost+found").is_dir()
 
 
+# The address that the system prefers, as upstream does. With Docker's hosts file, it can be that of IPv6.
+LOOPBACK = "[::1]" if socket.getaddrinfo("localhost", None)[0][0] == socket.AF_INET6 else "127.0.0.1"
+
+
 @pytest.mark.parametrize(
     ("advertised", "listed", "code"),
     [
@@ -118,8 +125,8 @@ def test_restore_accepts_wal_dir_that_holds_only_lost_and_found(pair: Pair) -> N
         ("[2001:DB8::1]:2380", "[2001:db8:0::1]:2380", 0),
         ("127.0.0.1:2380", "[::ffff:127.0.0.1]:2380", 0),
         ("127.0.0.1:2380", "127.0.0.1:02380", 0),
-        # "LOCALHOST" is resolved, so it matches 127.0.0.1. Lower-case "localhost" is never resolved, so it does not.
-        ("127.0.0.1:2380", "LOCALHOST:2380", 0),
+        # "LOCALHOST" is resolved, so it matches its address. Lower-case "localhost" is never resolved, so it does not.
+        pytest.param(f"{LOOPBACK}:2380", "LOCALHOST:2380", 0, id="resolved"),
         ("127.0.0.1:2380", "localhost:2380", 1),
         ("[::1]:2380", "[0::2]:2380", 1),
     ],
@@ -133,6 +140,15 @@ def test_restore_compares_equivalent_peer_urls_as_upstream_does(
     assert [(each.code, each.errors) for each in found] == [(code, found[1].errors)] * 2
     members = [[fields for _, message, fields in each.log if message == "added member"] for each in found]
     assert members[0] == members[1]
+
+
+@pytest.mark.parametrize(
+    ("address", "equal"), [("192.0.2.1", True), ("[2001:db8::1]", True), ("192.0.2.2", False), ("[2001:db8::2]", False)]
+)
+def test_name_equals_its_first_address_of_either_family(address: str, equal: bool, monkeypatch) -> None:
+    found = ["192.0.2.1", "192.0.2.2", "2001:db8::1", "2001:db8::2"]
+    monkeypatch.setattr(Names, "addresses", lambda _, host: found if host == "name.test" else [host])
+    assert (difference([f"http://{address}:1"], ["http://name.test:1"], resolve_host) == "") == equal
 
 
 def test_equal_peer_urls_need_no_dns_lookup() -> None:

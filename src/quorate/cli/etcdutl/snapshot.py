@@ -48,13 +48,13 @@ def restore(context: Context) -> None:
     run(context.snapshot_disk, options, context.log)
 
 
-def resolve_host(host_port: str) -> str:
-    """Look up the address of a peer URL's host."""
+def resolve_host(host_port: str) -> list[str]:
+    """Look up the addresses of a peer URL's host."""
     from quorate.base.dns import LookupFailedError, Names
     from quorate.server.boot.url_compare import ResolveError
 
     try:
-        return Names().tcp_address(host_port)
+        return Names().tcp_addresses(host_port)
     except LookupFailedError as error:
         raise ResolveError(str(error)) from None
 

@@ -1,6 +1,7 @@
 """Compares two lists of peer URLs, first as text and then with their hosts resolved to addresses.
 
-The host "localhost" and Unix sockets are not resolved.
+The host "localhost" and Unix sockets are not resolved. If a host has an IPv4 and an IPv6 address, etcd uses the one
+that the system prefers. Quorate accepts both.
 
 Source: etcd's pkg/netutil/netutil.go (URLStringsEqual), whose error texts are used.
 """
@@ -12,22 +13,22 @@ from collections.abc import Callable, Sequence
 
 from quorate.base.gotext import quote, quote_all
 
-Resolve = Callable[[str], str]
-"""Maps "host:port" to "address:port". Raises ResolveError."""
+Resolve = Callable[[str], list[str]]
+"""Maps "host:port" to an "address:port" for each of the host's address families, IPv4 first. Raises ResolveError."""
 
 
 class ResolveError(Exception):
     """A host has no address."""
 
 
-def no_address(host_port: str) -> str:
+def no_address(host_port: str) -> list[str]:
     """A resolver that accepts only IP addresses."""
     host = host_port.rpartition(":")[0].strip("[]")
     try:
         ipaddress.ip_address(host)
     except ValueError:
         raise ResolveError(f"lookup {host}: no such host") from None
-    return host_port
+    return [host_port]
 
 
 def difference(first: Sequence[str], second: Sequence[str], resolve: Resolve) -> str:
@@ -38,10 +39,13 @@ def difference(first: Sequence[str], second: Sequence[str], resolve: Resolve) ->
     if sorted(_normalized(url) for url in a) == sorted(_normalized(url) for url in b):
         return ""
     try:
-        a, b = (sorted(_normalized(_resolved(url, resolve)) for url in urls) for urls in (a, b))
+        resolved = [[_resolved(url, resolve) for url in urls] for urls in (a, b)]
     except ResolveError as error:
         return str(error)
-    for one, other in zip(a, b, strict=True):
+    ipv4, ipv6 = ([sorted(_normalized(each[at]) for each in urls) for urls in resolved] for at in (0, -1))
+    if ipv6[0] == ipv6[1]:
+        return ""
+    for one, other in zip(*ipv4, strict=True):
         if one != other:
             return f"resolved urls: {quote(one)} != {quote(other)}"
     return ""
@@ -62,11 +66,11 @@ def _normalized(url: str) -> str:
     return f"{scheme}://{host}:{port.lstrip('0') or '0'}"
 
 
-def _resolved(url: str, resolve: Resolve) -> str:
+def _resolved(url: str, resolve: Resolve) -> list[str]:
     scheme, _, place = url.partition("://")
     if scheme in ("unix", "unixs") or place.rpartition(":")[0] == "localhost":
-        return url
+        return [url]
     try:
-        return f"{scheme}://{resolve(place)}"
+        return [f"{scheme}://{address}" for address in resolve(place)]
     except ResolveError as error:
         raise ResolveError(f"failed to resolve {quote(url)} ({error})") from None
