@@ -46,7 +46,8 @@ def test_keys_and_space_pages_show_both_ends_of_a_long_name(page: Browser, clien
         assert page.run(FITS)
 
     for end in ENDS:
-        client.put(f"{POD}{end}/k", "x" * 100_000)
+        revision = client.put(f"{POD}{end}/k", "x" * 100_000).header.revision
+    client.compact(revision, physical=True)  # the space page also lists the history of other tests
     page.size(width, 800)
     try:
         navigate(page, "#/keys")
