@@ -39,7 +39,6 @@ pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
 KEYS = [f"key{number:02}" for number in range(20)]
 OTHER = {"quorate": "upstream", "upstream": "quorate"}
-SLOW = pytest.mark.tier("release")
 
 
 def keys_of(made: Cluster, member: Member) -> list[str]:
@@ -91,7 +90,7 @@ def rejoin(made: Cluster, survivor: Member, member: Member) -> None:
     assert member.name in names_of(made, survivor)
 
 
-@pytest.mark.parametrize("kind", ["upstream", pytest.param("quorate", marks=SLOW)])
+@pytest.mark.parametrize("kind", ["upstream", pytest.param("quorate", marks=pytest.mark.tier("release"))])
 def test_recover_keeps_all_writes_after_two_of_three_members_are_lost(kind: str) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         flag = f"--data-dir={made.members[0].data_dir}"
@@ -123,7 +122,7 @@ def test_recover_keeps_all_writes_after_two_of_three_members_are_lost(kind: str)
         made.ctl(survivor, "put", "new", "v")
 
 
-@SLOW
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_recover_requires_newest_survivor_and_lost_members_can_rejoin(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 5, FLAGS) as made:
@@ -153,7 +152,7 @@ def test_recover_requires_newest_survivor_and_lost_members_can_rejoin(kind: str,
         assert keys_of(made, behind) == [*KEYS, "meanwhile"]
 
 
-@SLOW
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("release", ["3.6", "3.5"])
 def test_older_etcd_releases_start_on_a_recovered_data_directory(release: str) -> None:
     with cluster([release] * 3, FLAGS[:3]) as made:
@@ -197,7 +196,7 @@ class InterruptedDisk(OsDisk):
             super().remove_tree(path)
 
 
-@SLOW
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_a_member_starts_after_an_interruption_of_recover_at_any_step(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, FLAGS) as made:
@@ -230,7 +229,7 @@ def test_a_member_starts_after_an_interruption_of_recover_at_any_step(kind: str,
         assert set(outcomes) == {"old", "new"}
 
 
-@SLOW
+@pytest.mark.tier("release")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files for another user")
 def test_recover_run_as_root_keeps_file_ownership_of_the_data_directory() -> None:
     with cluster(["upstream"] * 2, FLAGS) as made:
@@ -240,7 +239,7 @@ def test_recover_run_as_root_keeps_file_ownership_of_the_data_directory() -> Non
         assert {path.stat().st_uid for path in Path(survivor.data_dir).rglob("*")} == {4321}
 
 
-@SLOW
+@pytest.mark.tier("release")
 def test_the_backup_agent_continues_after_recover_has_discarded_archived_writes(tmp_path: Path) -> None:
     def archive_until(member: Member) -> None:
         revision = made.ctl_json(member, "put", "archived", "v")["header"]["revision"]

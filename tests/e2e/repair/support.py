@@ -7,15 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from quorate.client import BlockingClient
 from tests.support.oracle import Member, run
 
 QUORATE = str(Path(sys.executable).parent / "quorate")
-SLOW_UPSTREAM = pytest.param("upstream", marks=pytest.mark.tier("release"))
-KINDS = [pytest.param("quorate", marks=pytest.mark.tier("ci")), SLOW_UPSTREAM]
-SLOW_KINDS = [pytest.param("quorate", marks=pytest.mark.tier("release")), SLOW_UPSTREAM]
+KINDS = ("quorate", "upstream")
 
 
 def quorate(contact: Member, *words: str, status: int = 0) -> subprocess.CompletedProcess[str]:

@@ -10,7 +10,7 @@ import pytest
 from quorate.client import BlockingClient
 from quorate.client.errors import CompactedError, EtcdError
 from tests.e2e.cluster.load import Load
-from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate
+from tests.e2e.repair.support import KINDS, quorate
 from tests.support.cluster import cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
@@ -53,7 +53,7 @@ def test_maintain_recovers_cluster_from_nospace(kind: str) -> None:
         assert quiet.stdout + quiet.stderr == ""
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_maintain_keeps_nospace_alarm_while_live_keys_fill_the_quota(kind: str) -> None:
     with cluster([kind], [QUOTA]) as made, BlockingClient(made.members[0].endpoint, timeout_s=20) as client:
         for number in range(40):
@@ -72,7 +72,7 @@ def test_maintain_keeps_nospace_alarm_while_live_keys_fill_the_quota(kind: str) 
         client.put("after", "yes")
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_defragmentation_waits_for_all_members_and_loses_no_write(kind: str) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=200000000"]) as made, Load(made):
         contact, down = made.leader(), made.followers()[0]

@@ -22,7 +22,7 @@ from quorate.ops.repair.replace import Replacement, prepare
 from quorate.ops.repair.replace_plan import Request
 from quorate.ops.repair.session import Session
 from tests.e2e.cluster.load import Load
-from tests.e2e.repair.support import KINDS, QUORATE, SLOW_KINDS, listed, quorate, start_with
+from tests.e2e.repair.support import KINDS, QUORATE, listed, quorate, start_with
 from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member, environment, run
 from tests.support.ports import free_port
@@ -101,7 +101,7 @@ def one_step(made: Cluster, request: Request) -> None:
 
 
 @pytest.mark.parametrize("size", [2, 3, 5])
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(kind: str, size: int) -> None:
     with cluster([kind] * size) as made, Load(made):
         old, contact = made.leader(), made.followers()[0]
@@ -123,7 +123,7 @@ def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(k
         assert listed(contact)[old.peer_url] == (added[0], False)
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_member_that_is_the_only_given_endpoint_can_be_replaced(kind: str) -> None:
     with cluster([kind] * 3) as made, Load(made):
         old = made.leader()
@@ -135,7 +135,7 @@ def test_member_that_is_the_only_given_endpoint_can_be_replaced(kind: str) -> No
 
 
 @pytest.mark.parametrize("size", [3, 5])
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_replace_is_refused_when_quorum_is_at_risk_or_lost(kind: str, size: int) -> None:
     with cluster([kind] * size) as made, Load(made):
         contact, (last, *others) = made.leader(), made.followers()
@@ -155,7 +155,7 @@ def test_replace_is_refused_when_quorum_is_at_risk_or_lost(kind: str, size: int)
             finish(contact, member)
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_replace_grows_cluster_from_one_voter_to_five_with_authentication(kind: str) -> None:
     with cluster([kind]) as made:
         (first,) = made.members
@@ -170,7 +170,7 @@ def test_replace_grows_cluster_from_one_voter_to_five_with_authentication(kind: 
         assert "authentication failed" in quorate(first, *REPLACE, "m5", "--user=root:wrong", status=1).stderr
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_learner_that_advertises_a_mistyped_url_is_not_promoted(kind: str) -> None:
     with cluster([kind]) as made:
         first, new = made.members[0], Member(kind, name="m2")
@@ -185,7 +185,7 @@ def test_learner_that_advertises_a_mistyped_url_is_not_promoted(kind: str) -> No
         finish(first, new)
 
 
-@pytest.mark.parametrize("kind", SLOW_KINDS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_replace_disarms_the_nospace_alarm_of_the_removed_member(kind: str) -> None:
     made = Cluster([kind] * 3)
     contact, _, full = made.members
