@@ -14,7 +14,14 @@ def _check_installation() -> None:
         entries = os.listdir(site)
     except OSError:  # for example, a zip file
         return
-    if sum(entry.startswith("quorate") and entry.endswith(".dist-info") for entry in entries) > 1:
+    names = ("quorate-", "quorate_client-", "quorate_etcd-")
+    installed = [entry for entry in entries if entry.startswith(names) and entry.endswith(".dist-info")]
+    # Installers write the .dist-info last, so this file is newer than a package that has only these.
+    earlier = ("quorate-", *(f"quorate_client-0.{minor}." for minor in range(5)))
+    if installed and all(entry.startswith(earlier) for entry in installed):
+        message = f"the installation of Quorate in {site} has not finished; install the new version again"
+        raise ImportError(message)
+    if len(installed) > 1:
         from quorate._cleanup import refuse_mixed_files
 
         refuse_mixed_files(site)

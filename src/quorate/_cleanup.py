@@ -23,8 +23,10 @@ def refuse_mixed_files(site: str) -> None:
 
         # Without -I, the subpackage `http` would shadow the standard library.
         command = (list2cmdline if sys.platform == "win32" else join)([sys.executable, "-I", __file__])
+        has_server = any(each.startswith("quorate_etcd-") for each in current)
+        advice = "" if has_server else "If you need the server or the commands, install quorate-etcd first. "
         message = (
-            f"{_titles(current)} was installed over {_titles(others)}, and their files are mixed. "
+            f"{_titles(current)} overwrote {_titles(others)}, and their files are mixed. {advice}"
             f"To remove {_titles(others)}, run this command, and not `pip uninstall`:\n\n    {command}"
         )
         raise ImportError(message)

@@ -102,8 +102,24 @@ def test_printed_command_leaves_the_files_of_a_fresh_installation(
 def test_client_over_another_version_of_the_server_is_refused(env: Environment) -> None:
     env.install("quorate_etcd-1.0", OLD_SERVER)
     env.install("quorate_client-2.0", CLIENT)
-    assert "quorate-client 2.0 was installed over quorate-etcd 1.0" in env.load().stderr
+    refusal = env.load().stderr
+    assert "quorate-client 2.0 overwrote quorate-etcd 1.0" in refusal
+    assert "If you need the server" in refusal
     assert env.paste().stdout == "quorate: removed quorate-etcd 1.0\n"
+
+
+@pytest.mark.parametrize("copied", range(1, len(CLIENT) + 1))
+@pytest.mark.parametrize("old_client", [False, True])
+def test_interrupted_installation_is_refused_until_repeated(env: Environment, copied: int, old_client: bool) -> None:
+    env.install("quorate-0.4.0", OLD_CLIENT)
+    if old_client:
+        env.install("quorate_client-0.4.0", OLD_CLIENT)
+    env.install("quorate_etcd-2.0", dict(list(CLIENT.items())[:copied]))
+    shutil.rmtree(env.site / "quorate_etcd-2.0.dist-info")
+    assert "has not finished; install the new version again" in env.load().stderr
+    env.install("quorate_etcd-2.0", SERVER)
+    env.paste()
+    assert env.load().stdout == "new\n"
 
 
 def test_unrecorded_bytecode_does_not_keep_a_removed_package_importable(env: Environment) -> None:
