@@ -15,10 +15,12 @@ import os
 import random
 import re
 import shlex
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -100,9 +102,17 @@ class Run:
     def execute(self, env: dict[str, str]) -> None:
         print(f"{time.strftime('%H:%M')} {self.stage}: make {self.command}", flush=True)
         words, started = ["make", *shlex.split(self.command)], time.monotonic()
+        with self.log.open("w") as log:
+            make = subprocess.Popen(
+                words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
+            )
         try:
-            with self.log.open("w") as log:
-                status = subprocess.call(words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            status = make.wait()
+        except KeyboardInterrupt:
+            with suppress(ProcessLookupError):
+                os.killpg(make.pid, signal.SIGINT)
+            make.wait()
+            raise
         finally:
             self.seconds = time.monotonic() - started
         self.outcome = FAILED if status else PASSED
@@ -194,6 +204,11 @@ def main(words: list[str]) -> int:
     known = list(PARTS[options.part]())
     if unknown := [name for name in options.stages if name not in known]:
         parser.error(f"{unknown[0]} is not a stage of the {options.part}. The stages of each part:\n{stages}")
+    if not options.minutes > 0:
+        parser.error("the number of minutes must be above 0")
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # each acts like Ctrl-C, except under nohup
+        if (number, signal.getsignal(number)) != (signal.SIGHUP, signal.SIG_IGN):
+            signal.signal(number, signal.default_int_handler)
     return 0 if check(options.part, list(dict.fromkeys(options.stages)) or known, options.minutes) else 1
 
 

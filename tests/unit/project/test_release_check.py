@@ -23,6 +23,7 @@ options: ## ROWS="name ...", WHEEL=1
 \t@test ! -e $@.sh || sh $@.sh
 Makefile: ;
 """
+CHECK_PID = "$(cut -d' ' -f6 /proc/$$/stat)"  # it leads the session
 
 
 class Repository:
@@ -82,9 +83,12 @@ def test_selected_stages_are_not_reported_as_the_whole_gate(repository):
     assert f"gate: 1 of {len(TOOL['gate']())} stages passed" in repository.output
 
 
-def test_interrupted_run_prints_its_table_and_fails(repository):
-    repository.let("guests", "kill -INT 0; sleep 60")
-    status, table, _ = repository.check("platforms", "cluster", "guests", "speed")
+@pytest.mark.parametrize("signal", ["INT", "TERM"])
+def test_interrupted_run_stops_its_stage_and_prints_its_table(repository, signal):
+    cleans_up = "trap 'sleep 0.1; echo stopped >>ran; exit' INT"
+    repository.let("guests", f"{cleans_up}; kill -{signal} {CHECK_PID}; for _ in $(seq 600); do sleep 0.1; done")
+    status, table, ran = repository.check("platforms", "cluster", "guests", "speed")
+    assert ran[-1] == "stopped"
     assert (status, table) == (1, {"cluster": "passed", "guests": "interrupted", "speed": "not run"})
 
 
@@ -113,9 +117,14 @@ def test_stage_of_another_part_is_refused(repository):
     assert re.search("^platforms: .*cluster", repository.output, re.MULTILINE)
 
 
+@pytest.mark.parametrize("minutes", ["0", "nan"])
+def test_searches_without_time_are_refused(repository, minutes):
+    assert repository.check("searches", f"--minutes={minutes}") == (2, {}, [])
+
+
 def test_search_goes_on_with_new_seeds_and_reports_each_failure(repository):
     repository.let("fuzz", "exit 1")
-    repository.let("corruption", 'test "$(grep -c fuzz ran)" -lt 3 || kill -INT 0')
+    repository.let("corruption", f'test "$(grep -c fuzz ran)" -lt 3 || kill -INT {CHECK_PID}')
     status, table, ran = repository.check("searches", "fuzz", "corruption")
     seeds = [line.split()[1] for line in ran if line.startswith("fuzz")]
     assert (status, table["fuzz"], len(set(seeds))) == (1, "FAILED", len(seeds))
