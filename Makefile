@@ -78,7 +78,7 @@ format: .venv/.dev ## Format the code
 	$(BIN)/ruff format .
 	$(BIOME) --write
 
-test: .venv/.dev ## Run the quick tests on the source; compiles nothing. TIER=ci adds CI's tests; ARGS goes to pytest
+test: .venv/.dev ## Run the quick tests on the source; compiles nothing. TIER=ci or release adds more; ARGS goes to pytest
 	$(BIN)/python tools/test.py source $(or $(TIER),quick) $(ARGS)
 
 check: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run CI's tests on the compiled build. TIER=release adds the gate's; ARGS goes to pytest
@@ -288,6 +288,7 @@ endif
 	echo '$(DIST)' >$@
 
 client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
+	rm -f dist/quorate_client-*.whl
 	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client
 
 ENGINE ?= podman
@@ -402,9 +403,9 @@ endif
 	echo '$(BUILD) wheel=$(USE_WHEEL)' >$@
 
 # The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do,
-# except one under the distribution's former name.
+# unless it was uninstalled or has the distribution's former name.
 .venv/.commands: pyproject.toml requirements.lock | .venv/.base
-	test ! -e .venv/lib/python*/site-packages/quorate-*.dist-info || rm -f .venv/.built
+	(cd .venv/lib/python*/site-packages && test -e quorate_etcd-*.dist-info && test ! -e quorate-*.dist-info) || rm -f .venv/.built
 	test -e .venv/.built || $(LOCKED) QUORATE_PURE=1 $(BIN)/python tools/install.py
 	touch $@
 

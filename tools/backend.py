@@ -16,6 +16,7 @@ from setuptools.build_meta import (
 )
 
 __all__ = [
+    "build_editable",
     "build_sdist",
     "build_wheel",
     "get_requires_for_build_sdist",
@@ -31,6 +32,10 @@ def build_wheel(
     for staged in [*Path("build").glob("lib*"), *Path("build").glob("bdist*")]:
         shutil.rmtree(staged)
     return build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
+
+
+def build_editable(*_arguments: object, **_options: object) -> str:
+    raise SystemExit("quorate: editable installations are not supported; install without -e, and put src on PYTHONPATH")
 
 
 def require_build_tools() -> None:

@@ -3,6 +3,7 @@
 Arguments for pip, such as a wheel, take the place of the checkout.
 """
 
+import shlex
 import subprocess
 import sys
 import sysconfig
@@ -11,6 +12,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PROGRESS_PREFIXES = ("quorate: ", "Collecting ", "Building ", "Successfully ")
+
+
+def quote_interpreter(script: Path) -> None:
+    """Start a script through the shell if the interpreter's path has a space. pip does this only for entry points."""
+    first, _, rest = script.read_text().partition("\n")
+    if " " in sys.executable and first == f"#!{sys.executable}":
+        script.write_text(f"#!/bin/sh\n'''exec' {shlex.quote(sys.executable)} \"$0\" \"$@\"\n' '''\n{rest}")
 
 
 def main() -> int:
@@ -26,6 +34,7 @@ def main() -> int:
     if pip.returncode:
         print("".join(log), file=sys.stderr)
         return pip.returncode
+    quote_interpreter(Path(sysconfig.get_path("scripts"), "etcdctl"))
     # pip has not removed a version that was installed under another name.
     cleanup = Path(sysconfig.get_path("platlib"), "quorate", "_cleanup.py")
     return subprocess.call([sys.executable, "-I", cleanup])

@@ -196,13 +196,34 @@ def test_make_upgrades_the_former_distribution(former: Path, env: Path, target: 
 
 
 @pytest.mark.tier("release")
+def test_make_test_installs_again_after_pip_uninstall(former: Path, env: Path) -> None:
+    run(former / ".venv/bin/pip", "uninstall", "-y", "quorate")
+    run("make", "-C", former, ".venv/.commands", MAKEFLAGS="")
+    assert package_files(former / ".venv") == package_files(env)
+
+
+@pytest.mark.tier("release")
+def test_make_build_installs_working_commands_in_a_path_with_a_space(tmp_path: Path) -> None:
+    tree = tmp_path / "my checkout"
+    copy_checkout(tree)
+    run("make", "-C", tree, "build", QUORATE_PURE="1", MAKEFLAGS="")
+    assert VERSION in run(tree / ".venv/bin/etcdctl", "version")
+
+
+def test_editable_installation_is_refused_with_its_cause() -> None:
+    build = [sys.executable, "-B", "-c", "import backend; backend.build_editable('dist')"]
+    done = subprocess.run(build, cwd=ROOT / "tools", capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.startswith("quorate: editable installations are not supported")) == (1, True)
+
+
+@pytest.mark.tier("release")
 def test_pip_upgrades_the_former_distribution_with_the_printed_command(former: Path, env: Path, wheel: Path) -> None:
     upgraded = former / ".venv"
     run(upgraded / "bin/pip", "install", "--upgrade", "--no-compile", wheel)
     printed = set()
     for name in COMMANDS:
         done = subprocess.run([upgraded / "bin" / name, "--help"], capture_output=True, text=True, check=False, env={})
-        assert (done.returncode, done.stdout, "installed over quorate 0.4.0" in done.stderr) == (1, "", True), name
+        assert (done.returncode, done.stdout, "overwrote quorate 0.4.0" in done.stderr) == (1, "", True), name
         printed.add(done.stderr.splitlines()[-1])
     (command,) = printed
     run("sh", "-c", command)
