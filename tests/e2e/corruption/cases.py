@@ -9,10 +9,11 @@ starts a member on the result. The acceptable verdicts are:
     clean         the member has exactly the data of an intact one: the bytes were unused, or the previous state and
                   the WAL restored everything
     shortened     the end of the WAL is lost, as after a crash before fsync, and the rest is a correct prefix.
-                  `logged`: the member logs it. Otherwise the cut is between two records and cannot be detected
+                  `logged`: the member logs it. Otherwise the loss begins at a record and cannot be detected
     unprotected   the data differs, but only in bytes that etcd's format does not protect: inside a value, a name or
                   a lease. `hash diff`: HashKV differs from the intact member's, and so from the other members'.
-                  The other cases change the HASH of `snapshot status`
+                  The other cases change the HASH of `snapshot status`. A wrong position or size of a name or value
+                  counts only if `etcdutl verify` finds it
 
 Anything else is a failure: SILENT (the data differs for none of these reasons), BROKEN (an unexpected exception) or
 MISSED (the member refuses to start, but `etcdutl verify` finds nothing).
@@ -33,6 +34,8 @@ from quorate.interfaces import NullLog
 from quorate.ops.offline.files import Paths
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.verify import verify_directory
+from quorate.storage.wal_record import ENTRY, STATE
+from quorate.storage.wal_tail import record_at
 from tests.e2e.corruption.directories import (
     DB,
     REFUSALS,
@@ -41,6 +44,7 @@ from tests.e2e.corruption.directories import (
     Files,
     Outcome,
     base,
+    element_tables,
     intact_dump,
     key_rows,
     snapshot_file,
@@ -146,7 +150,7 @@ class Case:
         elif outcome.dump == wanted:
             self.verdict = CLEAN
         elif path.startswith(WAL):
-            self.verdict = self._classify_wal(outcome, wanted)
+            self.verdict = self._classify_wal(outcome, wanted, files[path], intact)
         elif self._only_unprotected_bytes_matter(wanted, files, path, intact):
             self.verdict = UNPROTECTED
             self.hash_differs = key_rows(outcome.dump) != key_rows(wanted)
@@ -155,14 +159,14 @@ class Case:
         else:
             self.verdict = SILENT
 
-    def _classify_wal(self, outcome: Outcome, wanted: Dump) -> str:
+    def _classify_wal(self, outcome: Outcome, wanted: Dump, corrupt: bytes, intact: bytes) -> str:
         """Return the verdict for a member that started on a corrupt WAL and has different data than expected.
 
-        The verdict is SHORTENED if only the latest writes are missing, and the WAL was truncated or the member logged a
-        repair. Otherwise it is SILENT.
+        The verdict is SHORTENED if only the latest writes are missing, and the member logged a repair or could not
+        tell the damage from the end of the WAL. Otherwise it is SILENT.
         """
         rows, all_rows = key_rows(outcome.dump), key_rows(wanted)
-        lost = self.corruption is truncate or bool(REPAIR_MESSAGES & set(outcome.warnings))
+        lost = self.corruption is truncate or self.repair_logged or _looks_like_the_end(corrupt, intact)
         return SHORTENED if lost and rows == all_rows[: len(rows)] else SILENT
 
     def _only_unprotected_bytes_matter(self, wanted: Dump, files: Files, path: str, intact: bytes) -> bool:
@@ -170,6 +174,8 @@ class Case:
         if self.corruption is not flip:
             return False
         unchecked = unprotected(intact)
+        if verify_directory(MemoryDisk(files), Paths("d")).corrupt:
+            unchecked |= element_tables(intact)
         rest = bytearray(files[path])
         touched = False
         for at, (new, old) in enumerate(zip(files[path], intact, strict=True)):
@@ -203,6 +209,18 @@ class Case:
         else:
             self.verdict = UNPROTECTED
             self.hash_differs = key_rows(outcome.dump) != key_rows(wanted.dump)
+
+
+def _looks_like_the_end(corrupt: bytes, intact: bytes) -> bool:
+    """Return whether a zeroed sector begins at a WAL record, and the records after it can be one unsynced batch."""
+    kinds, at = {}, 0
+    while (record := record_at(intact, at))[0]:
+        kinds[at], at = record[0], record[3]
+    for start_at in kinds:
+        if corrupt == intact[:start_at] + bytes(SECTOR) + intact[start_at + SECTOR :]:
+            later = bytes(kind for at, kind in kinds.items() if at >= start_at + SECTOR)
+            return bytes([ENTRY, STATE, ENTRY]) not in later
+    return False
 
 
 def _only_unprotected(corrupted: bytes, intact: bytes) -> bool:

@@ -2,12 +2,17 @@
 
 They build intact data directories, start a member on a directory to dump its state, and find the bytes of a database
 file in which corruption cannot be detected.
+
+Upstream etcd writes different files each time, so its directory is recorded; otherwise a seed would not repeat a case.
+Run this module to record it again.
 """
 
 from __future__ import annotations
 
 import functools
+import io
 import random
+import tarfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -32,7 +37,7 @@ from quorate.server.shared.entry import ALARM, AUTH_ROLE_ADD, AUTH_USER_ADD, COM
 from quorate.storage import schema
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.freelist import FREE
-from quorate.storage.bolt.page import LEAF, MAGIC, Pages
+from quorate.storage.bolt.page import ELEMENT_SIZE, LEAF, MAGIC, PAGE_HEADER_SIZE, Pages, count_of
 from quorate.storage.bolt.reach import Reach
 from tests.compat.interchange.visible import Client
 from tests.support.fakes.loop import MS, SECOND
@@ -45,6 +50,7 @@ Dump = dict[str, list[tuple[bytes, bytes]]]
 DB, SNAP, WAL = "d/member/snap/db", "d/member/snap/", "d/member/wal/"
 COMPACTED = 60  # the compaction revision in the directories that Quorate writes
 VOLATILE = (schema.CONSISTENT_INDEX, schema.TERM, schema.FINISHED_COMPACT_REV, schema.SCHEDULED_COMPACT_REV)
+UPSTREAM = Path(__file__).with_name("upstream.tar.xz")
 REFUSALS = (CorruptError, StartError, BackupError, OSError)
 
 
@@ -142,7 +148,8 @@ def base(kind: str) -> Files:
     snapshots.
     """
     if kind == "upstream":
-        return _upstream_files()
+        with tarfile.open(UPSTREAM) as archive:
+            return {entry.name: archive.extractfile(entry).read() for entry in archive}
     rng = random.Random(kind)
     count = 1_000_000 if kind == "young" else 60
     disk = MemoryDisk({})
@@ -197,6 +204,14 @@ def _upstream_files() -> Files:
     }
 
 
+def _record(files: Files) -> None:
+    with tarfile.open(UPSTREAM, "w:xz") as archive:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
+
+
 def _trim_wal(name: str, content: bytes) -> bytes:
     """Drop most of the preallocated space of a WAL file."""
     return content.rstrip(b"\0") + bytes(3 * 512) if name.endswith(".wal") else content
@@ -244,9 +259,11 @@ def unprotected(content: bytes) -> set[int]:
         base_at = pgid * pages.page_size
         for index in range(page[10] | page[11] << 8):
             flags, start_at, middle, end = pages.pair(page, base_at, index)
-            if flags & 1 and end - middle > 16:
-                found |= _inline(pages, page[middle + 16 : end], base_at + middle + 16)
-            elif not flags & 1:
+            if flags & 1:
+                found.update(range(base_at + start_at, base_at + middle))  # the name of a bucket
+                if end - middle > 16:
+                    found |= _inline(pages, page[middle + 16 : end], base_at + middle + 16)
+            else:
                 first = start_at
                 if pgid in revisions:
                     key = page[start_at:middle]
@@ -261,6 +278,21 @@ def _inline(pages: Pages, page: bytes, at: int) -> set[int]:
     for index in range(page[10] | page[11] << 8):
         _, start_at, _, end = pages.pair(page, at, index)
         found.update(range(at + start_at, at + end))
+    return found
+
+
+def element_tables(content: bytes) -> set[int]:
+    """Return the offsets of the positions and sizes of all keys and values. Of these, a member checks only bounds."""
+    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
+    pages = [(pgid * db.pages.page_size, db.pages.load(pgid)) for pgid in _leaves(db)]
+    found: set[int] = set()
+    for at, page in pages:
+        for index in range(count_of(page)):
+            element = at + PAGE_HEADER_SIZE + ELEMENT_SIZE * index
+            found.update(range(element + 4, element + ELEMENT_SIZE))
+            flags, _, middle, end = db.pages.pair(page, at, index)
+            if flags & 1 and end - middle > 16:
+                pages.append((at + middle + 16, page[middle + 16 : end]))
     return found
 
 
@@ -285,3 +317,7 @@ def _holds_revisions(db: Db, pgid: int) -> bool:
         return False
     _, start_at, middle, _ = db.pages.pair(page, 0, 0)
     return middle - start_at in (17, 18) and main_of(page[start_at:middle]) < 1 << 32
+
+
+if __name__ == "__main__":
+    _record(_upstream_files())

@@ -38,9 +38,7 @@ def test_member_starts_on_intact_data_directory(kind: str) -> None:
 
 
 @pytest.mark.tier("release")
-@pytest.mark.parametrize(
-    "seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.tier("release")) for seed in range(3, 7))]
-)
+@pytest.mark.parametrize("seed", range(1, 7))
 def test_file_corruption_never_silently_yields_wrong_data(seed: int) -> None:
     bad: list[str] = []
     seen: set[str] = set()
