@@ -173,20 +173,17 @@ class Case:
         """Return whether the data differs only because of bit flips in bytes that etcd's file format cannot verify."""
         if self.corruption is not flip:
             return False
-        unchecked = unprotected(intact)
-        if verify_directory(MemoryDisk(files), Paths("d")).corrupt:
-            unchecked |= element_tables(intact)
-        rest = bytearray(files[path])
-        touched = False
-        for at, (new, old) in enumerate(zip(files[path], intact, strict=True)):
-            if new != old and at in unchecked:
-                rest[at] = old
-                touched = True
-        if not touched:
+        flipped = {at for at, (new, old) in enumerate(zip(files[path], intact, strict=True)) if new != old}
+
+        def with_flips(offsets: set[int]) -> Files:
+            return {**files, path: bytes(files[path][at] if at in offsets else old for at, old in enumerate(intact))}
+
+        rest, in_tables = flipped - unprotected(intact), flipped & element_tables(intact)
+        if in_tables and verify_directory(MemoryDisk(with_flips(in_tables)), Paths("d")).corrupt:
+            rest -= in_tables
+        if rest == flipped:
             return False
-        if bytes(rest) == intact:
-            return True
-        without = start({**files, path: bytes(rest)})
+        without = start(with_flips(rest))
         return bool(without.refused) or without.dump == wanted
 
     def _snapshot(self) -> None:

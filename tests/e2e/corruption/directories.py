@@ -13,8 +13,10 @@ import functools
 import io
 import random
 import tarfile
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError
@@ -37,7 +39,7 @@ from quorate.server.shared.entry import ALARM, AUTH_ROLE_ADD, AUTH_USER_ADD, COM
 from quorate.storage import schema
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.freelist import FREE
-from quorate.storage.bolt.page import ELEMENT_SIZE, LEAF, MAGIC, PAGE_HEADER_SIZE, Pages, count_of
+from quorate.storage.bolt.page import ELEMENT_SIZE, LEAF, MAGIC, PAGE_HEADER_SIZE, count_of
 from quorate.storage.bolt.reach import Reach
 from tests.compat.interchange.visible import Client
 from tests.support.fakes.loop import MS, SECOND
@@ -249,51 +251,44 @@ def unprotected(content: bytes) -> set[int]:
     include the sub revision of each key, and the whole key of a tombstone.
     """
     db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    pages = db.pages
     compacted = RecordCheck.of(db.begin_read()).compacted
     found: set[int] = set()
-    leaves = _leaves(db)
-    revisions = {pgid for pgid in leaves if _holds_revisions(db, pgid)}
-    for pgid in leaves:
-        page = pages.load(pgid)
-        base_at = pgid * pages.page_size
-        for index in range(page[10] | page[11] << 8):
-            flags, start_at, middle, end = pages.pair(page, base_at, index)
-            if flags & 1:
-                found.update(range(base_at + start_at, base_at + middle))  # the name of a bucket
-                if end - middle > 16:
-                    found |= _inline(pages, page[middle + 16 : end], base_at + middle + 16)
-            else:
-                first = start_at
-                if pgid in revisions:
-                    key = page[start_at:middle]
-                    old = main_of(key) <= compacted
-                    first = middle if not old else start_at if is_tombstone(key) else start_at + 9
-                found.update(range(base_at + first, base_at + end))
-    return found
-
-
-def _inline(pages: Pages, page: bytes, at: int) -> set[int]:
-    found: set[int] = set()
-    for index in range(page[10] | page[11] << 8):
-        _, start_at, _, end = pages.pair(page, at, index)
-        found.update(range(at + start_at, at + end))
+    for each in _elements(db):
+        first = each.key
+        if each.is_revision:
+            key = content[each.key : each.value]
+            first = each.value if main_of(key) > compacted else each.key if is_tombstone(key) else each.key + 9
+        found.update(range(first, each.value if each.is_bucket else each.end))
     return found
 
 
 def element_tables(content: bytes) -> set[int]:
     """Return the offsets of the positions and sizes of all keys and values. Of these, a member checks only bounds."""
     db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    pages = [(pgid * db.pages.page_size, db.pages.load(pgid)) for pgid in _leaves(db)]
-    found: set[int] = set()
-    for at, page in pages:
+    return {at for each in _elements(db) for at in range(each.at + 4, each.at + ELEMENT_SIZE)}
+
+
+class _Element(NamedTuple):
+    """An element of a leaf page, with the file offsets of itself, its key, its value and the value's end."""
+
+    at: int
+    key: int
+    value: int
+    end: int
+    is_bucket: bool
+    is_revision: bool
+
+
+def _elements(db: Db) -> Iterator[_Element]:
+    """Yield the elements of the leaf pages in use, including those of inline buckets."""
+    pages = [(pgid * db.pages.page_size, db.pages.load(pgid), _holds_revisions(db, pgid)) for pgid in _leaves(db)]
+    for at, page, revisions in pages:
         for index in range(count_of(page)):
-            element = at + PAGE_HEADER_SIZE + ELEMENT_SIZE * index
-            found.update(range(element + 4, element + ELEMENT_SIZE))
-            flags, _, middle, end = db.pages.pair(page, at, index)
-            if flags & 1 and end - middle > 16:
-                pages.append((at + middle + 16, page[middle + 16 : end]))
-    return found
+            flags, key, value, end = db.pages.pair(page, at, index)
+            element, is_bucket = at + PAGE_HEADER_SIZE + ELEMENT_SIZE * index, bool(flags & 1)
+            yield _Element(element, at + key, at + value, at + end, is_bucket, revisions and not is_bucket)
+            if is_bucket and end - value > 16:
+                pages.append((at + value + 16, page[value + 16 : end], False))
 
 
 def _leaves(db: Db) -> list[int]:
