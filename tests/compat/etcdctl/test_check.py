@@ -5,12 +5,10 @@ The full-length checks run only before a release.
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
+from tests.compat.etcdctl.check_output import check_verdict, without_figures
 from tests.compat.etcdctl.comparison import ClientComparison, Command
-from tests.compat.etcdctl.perf_verdict import check_verdict
 from tests.support.oracle import LONG_TIMEOUT_FLAGS
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
@@ -34,7 +32,7 @@ def test_check_output_matches_upstream(clients: ClientComparison, name: str) -> 
     for setup, done in zip(clients.setups, [command.wait(300) for command in commands], strict=True):
         assert name == "perf" or done.code == 0, done
         text = check_verdict(done.stdout, done.code) if name == "perf" else done.stdout
-        shown.append(re.sub(r"\d+(\.\d+)?", "#", setup.normalize(text)))
+        shown.append(without_figures(setup.normalize(text)))
     assert shown[1] == shown[0]
     assert shown[2] == shown[0]
     for setup in clients.setups:  # The number of written keys depends on speed, so check only that all were deleted.

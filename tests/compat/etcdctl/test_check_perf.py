@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cli.etcdctl import check
 from quorate.cli.framework.program import ExitError
-from tests.compat.etcdctl.perf_verdict import check_verdict
+from tests.compat.etcdctl.check_output import check_verdict
 from tests.sim.archive.loop import VirtualLoop
 
 pytestmark = pytest.mark.tier("release")

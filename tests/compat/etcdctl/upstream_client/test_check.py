@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.compat.etcdctl.perf_verdict import check_verdict
+from tests.compat.etcdctl.check_output import check_verdict, without_figures
 from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
@@ -33,7 +33,7 @@ def test_check_perf_has_no_failed_request_and_a_verdict_that_fits_its_figures() 
 
 def test_check_datascale_passes_on_both_servers() -> None:
     upstream, quorate = (
-        (code, re.findall("(?:PASS|FAIL|Start|Approx).*", re.sub(r"\d+(\.\d+)?", "#", stdout)))
+        (code, re.findall("(?:PASS|FAIL|Start|Approx).*", without_figures(stdout)))
         for stdout, code in on_both_servers("datascale", "--auto-compact", "--auto-defrag")
     )
     assert quorate == upstream

@@ -1,4 +1,4 @@
-"""Checks the verdict of `etcdctl check perf` against its own figures, which depend on the host's speed."""
+"""Reads the output of `etcdctl check`, whose figures depend on the host."""
 
 from __future__ import annotations
 
@@ -30,3 +30,8 @@ def check_verdict(stdout: str, code: int) -> str:
         assert has_passed == (margin > 0) or margin == 0, stdout  # a rounded figure at the limit fits both verdicts
     assert (found[7], code) == (("PASS", 0) if all(passed) else ("FAIL", 1)), stdout
     return before
+
+
+def without_figures(text: str) -> str:
+    """Replace each number. The memory used is a difference of resident sizes, so it can be negative."""
+    return re.sub(r"((?<=memory used : )-)?\d+(\.\d+)?", "#", text)
