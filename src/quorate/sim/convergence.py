@@ -19,7 +19,6 @@ from quorate.sim.node import Node
 from quorate.sim.world import World
 
 _CONVERGE_NS: Final = 60 * SECOND
-_HASH_NS: Final = 5 * SECOND
 _POLL_INTERVAL_NS: Final = 100 * MILLISECOND
 
 State = tuple[object, ...]
@@ -38,7 +37,7 @@ def become_equal(world: World) -> Wait:
         reading = {node.name: node.server.long_reads() if node.server else 0 for node in members}
         if indexes == {world.model.index} and not any(reading.values()):
             hashes: dict[str, State] = {}
-            yield from _ask(world, members, hashes)
+            yield from _ask(world, members, hashes, reads_deadline_ns)
             if len(hashes) == len(members):
                 _compare(hashes)
                 return
@@ -47,7 +46,7 @@ def become_equal(world: World) -> Wait:
             raise Violation(f"members did not converge: applied {names} of {world.model.index}, long reads {reading}")
 
 
-def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
+def _ask(world: World, members: list[Node], states: dict[str, State], deadline_ns: int) -> Wait:
     """Collect the state of all members. The result is incomplete if a member exits or an entry is applied meanwhile."""
     index = world.model.index
 
@@ -61,8 +60,10 @@ def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
     for node in members:
         assert node.components is not None
         node.components.store.hash_by_rev(0, partial(answered, node))
-    deadline_ns = world.clock.now_ns + _HASH_NS
+    asked = [(node, node.components) for node in members]
     while len(states) < len(members) and world.clock.now_ns < deadline_ns:
+        if any(node.components is not components for node, components in asked):
+            break
         yield _POLL_INTERVAL_NS
     if world.model.index != index:
         states.clear()
