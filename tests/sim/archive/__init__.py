@@ -29,8 +29,6 @@ The model has no leases, stored users, deletions, encryption, or broken connecti
   state without a warning.
 - For 15 minutes after a copy was refused, the original can be taken for it if it moves to the copy's address.
 - If a cluster moves from A to B, back, and to B again, its two histories look concurrent for a day.
-- A history that its cluster left while it was empty fits every cluster with that ID. A rollback at that address can
-  continue it, with its own true data, instead of being refused (seed 990002).
 - A first snapshot, or one after a gap, covers no earlier time. `--to` needs an agent to have been running at that time.
 - After the retention records are lost, older snapshots may need `--revision` instead of `--to`.
 - A format 1 snapshot that is lost before the first prune can go unnoticed.

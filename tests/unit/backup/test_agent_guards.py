@@ -11,7 +11,7 @@ import pytest
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import admission, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
-from quorate.ops.backup.agent.continuity import Fit
+from quorate.ops.backup.agent.continuity import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.agent.standby import Standby
@@ -111,6 +111,17 @@ def test_history_without_heads_inherits_no_policy_below_the_default(bucket):
     other = ArchiveHistory(bucket, history_name(2, 7), heads=[Head(keep="all:1h,daily:90d", time_us=1)])
     assert (
         admission._inherited_policy(own, [own, other], {other.name: Fit()}) == "all:2d,hourly:7d,daily:90d,monthly:1y"
+    )
+
+
+@pytest.mark.parametrize(("later_address", "is_refused"), [("a", True), ("b", False)])
+def test_cluster_continues_an_empty_history_only_if_its_address_has_no_later_one(bucket, later_address, is_refused):
+    empty = ArchiveHistory(bucket, history_name(1, 7), heads=[Head(revision=1, addresses=["a"], time_us=1)])
+    later = ArchiveHistory(bucket, history_name(2, 7), heads=[Head(revision=9, addresses=[later_address], time_us=2)])
+    fits = {empty.name: Fit(is_proven=True), later.name: Fit("it is behind")}
+    choice = admission.choose([empty, later], admission.Applicant(Position(7, 8, 2, 20, "", "a", ["a"]), fits, {}))
+    assert choice == (
+        admission.Choice(later, objection="it is behind") if is_refused else admission.Choice(empty, True)
     )
 
 

@@ -101,7 +101,7 @@ def _history_with_same_data(
         fit = applicant.fits[history.name]
         was_refused = any(_against(each, applicant) for each in _since(history, last))
         needs_proof = history in here[1:] or was_refused
-        if was_refused and history in here[1:] and history.head.revision <= 1:
+        if history in here[1:] and history.head.revision <= 1:
             continue  # every cluster has that state
         if not fit.objection and (fit.is_proven or not needs_proof):
             return history
