@@ -58,8 +58,13 @@ def flood():
 def refused_leak(resource, kind, quota):
     """Leak until creates are refused, and keep trying during the block."""
     expected = rf"{resource.prefix}(?!team)" if kind == "quorate" else NOSPACE
+    begun_s = time.monotonic()
     with Leaker(resource, quota) as leaker:
-        until(lambda: re.search(expected, leaker.refusal()), 300, lambda: leaker.attempts[-1])
+        # The leak's rate depends on the host. So its size is bounded, and the time between two objects.
+        while not re.search(expected, leaker.refusal()):
+            assert len(leaker.acknowledged) * OBJECT_BYTES <= quota, "the leak exceeds the quota"
+            assert time.monotonic() < max([begun_s, *leaker.acknowledged.values()]) + 120, leaker.attempts[-1:]
+            time.sleep(0.1)
         leaked = len(leaker.acknowledged)
         print(f"refused after {leaked} {resource.plural}: {leaker.refusal()}")
         yield
