@@ -197,7 +197,7 @@ etcd3-suite: build .venv/.dev .venv/oracle ## Run python-etcd3's tests on quorat
 	$(BIN)/python tools/etcd3_suite.py $(if $(REAL),--bin $(REAL),--bin $(BIN))
 
 kubernetes: build .venv/.dev $(ETCD) $(KUBERNETES) ## Run Kubernetes on both servers; the first run builds it
-	QUORATE_KUBERNETES=1 $(PYTEST) tests/compat/kubernetes
+	QUORATE_KUBERNETES="$(KUBERNETES)" $(PYTEST) tests/compat/kubernetes
 
 ##@ Benchmark
 

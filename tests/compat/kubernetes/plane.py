@@ -1,6 +1,6 @@
 """A Kubernetes control plane without nodes: an API server and optional controllers, on a test's etcd.
 
-`make kubernetes` builds the binaries once. $QUORATE_KUBERNETES names another directory that contains them.
+`make kubernetes` builds the binaries once, and names their directory in $QUORATE_KUBERNETES.
 """
 
 from __future__ import annotations
