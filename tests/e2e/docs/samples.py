@@ -3,6 +3,7 @@
 import re
 
 from tests.e2e.deploy.page import commands
+from tests.support.waiting import until
 
 _ID = r"\b(?=[a-f]*\d)[0-9a-f]{7,}\b"
 _QUANTITY = r"\d+(?:[.,]\d+)*(?:(?:[hm]\d+(?:\.\d+)?)* ?(?:[kKMGT]i?B|B|[nµum]?s)\b)?"
@@ -24,3 +25,9 @@ def assert_sample(output, heading, page, index=0):
     """Check that the output has all lines of a `text` block under a heading."""
     missing = unprinted(commands(heading, page, "text")[index], output)
     assert not missing, f"{page} shows {missing}, but the command printed:\n{output}"
+
+
+def wait_for_sample(lab, script, heading, page, index=0):
+    """Repeat commands until they print all lines of a `text` block under a heading."""
+    sample = commands(heading, page, "text")[index]
+    until(lambda: not unprinted(sample, lab.attempt(script)[1]), 60, f"the output never matched:\n{sample}")

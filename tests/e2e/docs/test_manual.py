@@ -25,7 +25,7 @@ from tests.e2e.docs.lab import (
     put_and_wait_until_archived,
     start,
 )
-from tests.e2e.docs.samples import assert_sample
+from tests.e2e.docs.samples import assert_sample, wait_for_sample
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -130,7 +130,7 @@ def test_undo_brings_back_keys_from_the_cluster_and_from_an_encrypted_archive(la
         good = json.loads(lab.run("etcdctl put /config/db 2 -w json"))["header"]["revision"]
         lab.run(mistake)
         put_and_wait_until_archived(lab, "after-mistake")
-    assert_sample(lab.run(history), *live)
+    wait_for_sample(lab, history, *live)
     assert_sample(undo(by_revision), *live, 1)
     lab.run(mistake)
     undo(by_key)

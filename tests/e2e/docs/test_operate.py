@@ -7,7 +7,7 @@ import pytest
 from quorate.testing import EmbeddedMember
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, Lab, start
-from tests.e2e.docs.samples import assert_sample, unprinted
+from tests.e2e.docs.samples import assert_sample, unprinted, wait_for_sample
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
@@ -53,12 +53,6 @@ def as_user(user):
 
 def assert_prints_sample(lab, heading, page, index=0):
     assert_sample(lab.run(commands(heading, page)[index]), heading, page, index)
-
-
-def wait_for_sample(lab, script, heading, page):
-    """Repeat commands until they print the first sample under a heading."""
-    sample = commands(heading, page, "text")[0]
-    until(lambda: not unprinted(sample, lab.attempt(script)[1]), 60, f"the output never matched:\n{sample}")
 
 
 def test_slow_and_clients_name_the_user_that_lists_a_large_prefix(lab):

@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import STOP, healthy_count
-from tests.e2e.docs.samples import assert_sample
+from tests.e2e.docs.samples import assert_sample, wait_for_sample
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -54,9 +54,8 @@ def undo_a_mistake(lab):
     mistake, history, undo, read = commands(*section)
     deleted, _, _, keys = commands(*section, "text")
     assert lab.run(mistake) == deleted
-    output = lab.run(history)
-    assert_sample(output, *section, 1)
-    assert re.search(r"^ +4 .* 0 +2 +/config/db$", output, re.MULTILINE)  # the page names this revision
+    wait_for_sample(lab, history, *section, 1)  # a member notes the time of a write up to a second later
+    assert re.search(r"^ +4 .* 0 +2 +/config/db$", lab.run(history), re.MULTILINE)  # the page names this revision
     assert_sample(lab.run(undo.replace("undo", "undo --yes")), *section, 2)
     assert lab.run(read) == keys
 
