@@ -27,7 +27,18 @@ def assert_sample(output, heading, page, index=0):
     assert not missing, f"{page} shows {missing}, but the command printed:\n{output}"
 
 
+def wait_for_output(lab, script, matches, seconds, failure):
+    """Repeat commands until they succeed and their output matches. Return that output."""
+
+    def printed():
+        status, output = lab.attempt(script)
+        return output if status == 0 and matches(output) else None
+
+    return until(printed, seconds, failure)
+
+
 def wait_for_sample(lab, script, heading, page, index=0):
-    """Repeat commands until they print all lines of a `text` block under a heading."""
+    """Repeat commands until they succeed and print all lines of a `text` block under a heading. Return their output."""
     sample = commands(heading, page, "text")[index]
-    until(lambda: not unprinted(sample, lab.attempt(script)[1]), 60, f"the output never matched:\n{sample}")
+    failure = f"{script} never succeeded with this output:\n{sample}"
+    return wait_for_output(lab, script, lambda output: not unprinted(sample, output), 60, failure)

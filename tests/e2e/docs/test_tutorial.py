@@ -6,8 +6,7 @@ import pytest
 
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import STOP, healthy_count
-from tests.e2e.docs.samples import assert_sample, wait_for_sample
-from tests.support.waiting import until
+from tests.e2e.docs.samples import assert_sample, wait_for_output, wait_for_sample
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
@@ -16,12 +15,7 @@ PAGE = "start/tutorial.md"
 
 def repeat_until(lab, script, text):
     """Repeat a command until it succeeds and prints the text, as the page tells the reader to. Return its output."""
-
-    def printed():
-        status, output = lab.attempt(script)
-        return output if status == 0 and text in output else None
-
-    return until(printed, 90, f"{script} did not print {text!r}")
+    return wait_for_output(lab, script, lambda output: text in output, 90, f"{script} did not print {text!r}")
 
 
 def start_members(lab):
@@ -54,8 +48,8 @@ def undo_a_mistake(lab):
     mistake, history, undo, read = commands(*section)
     deleted, _, _, keys = commands(*section, "text")
     assert lab.run(mistake) == deleted
-    wait_for_sample(lab, history, *section, 1)  # a member notes the time of a write up to a second later
-    assert re.search(r"^ +4 .* 0 +2 +/config/db$", lab.run(history), re.MULTILINE)  # the page names this revision
+    output = wait_for_sample(lab, history, *section, 1)  # a member notes the time of a write up to a second later
+    assert re.search(r"^ +4 .* 0 +2 +/config/db$", output, re.MULTILINE)  # the page names this revision
     assert_sample(lab.run(undo.replace("undo", "undo --yes")), *section, 2)
     assert lab.run(read) == keys
 
