@@ -23,7 +23,8 @@ LOCKED := PIP_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock" PIP_BUILD_CONSTRAIN
 export QUORATE_OBJECT_CACHE ?= $(CACHE)/objects
 
 # The formatter of the console's JavaScript is optional, except in CI.
-BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format
+# Without the paths it would also scan build/, and fail when a running build deletes a folder there.
+BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format biome.json src/quorate/console/static
 ifeq ($(shell command -v npx)$(QUORATE_STRICT_SKIPS),)
 BIOME := @echo "Node.js is not installed; skipping:" $(BIOME)
 endif
