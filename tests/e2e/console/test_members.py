@@ -16,7 +16,7 @@ from quorate.ops.probe.sampler import Reading
 from quorate.testing import EmbeddedMember
 from quorate.version import VERSION
 from tests.e2e.console.browser import Browser
-from tests.e2e.console.pages import FITS, TEXT
+from tests.e2e.console.pages import FITS, TEXT, navigate
 from tests.e2e.console.serving import console
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.samples import assert_sample
@@ -92,7 +92,7 @@ def test_member_is_not_called_removed_without_a_member_list() -> None:
 
 def shows(browser: Browser, member_id: str, *texts: str) -> None:
     """Open a member's page, or the table for "", and wait until it has all texts."""
-    browser.run(f"location.hash = '#/members?id={member_id}'")
+    navigate(browser, f"#/members?id={member_id}")  # the previous page may have the same texts
     browser.until(f"{list(texts)}.every(text => {TEXT}.includes(text))", 60)
     assert browser.run(FITS)
     assert not browser.run(f"/undefined|NaN|null|false/.test({TEXT})")
@@ -154,12 +154,15 @@ def test_pages_and_doctor_name_the_state_of_a_diverged_member(browser: Browser) 
 def test_pages_show_html_in_a_name_as_text_and_a_learner_that_never_started(browser: Browser) -> None:
     name = f"<i>{'n' * 200}</i>"
     browser.size(390, 800)
-    with closing(Member("quorate", name=name)) as member, BlockingClient(member.start().endpoint) as client:
+    member = Member("quorate", name=name, flags=["--autopilot"])
+    with closing(member), BlockingClient(member.start().endpoint) as client:
         client.member_add([f"http://127.0.0.1:{free_port()}"], learner=True)
         ids = {each.name: f"{each.ID:x}" for each in client.members()}
         with console(member.endpoint) as served:
             browser.open(served.next_address())
-            browser.until("document.querySelector('nav')")
+            overview = [f"leader {name}", f"On for {name}", "has never started"]
+            browser.until(f"{overview}.every(text => {TEXT}.includes(text))", 60)
+            assert browser.run(FITS)
             shows(browser, "", f"{name} leader")
             shows(browser, ids[name], "Healthy leader", f"Current leader\n{name}")
             assert browser.run("document.querySelector('h1').innerText") == name

@@ -655,7 +655,7 @@ def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Br
         browser.open(served.next_address())
         browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('1 warning found')")
         browser.until(f"{TEXT}.includes('2 of 3 members could not be checked')")
-        browser.run("location.hash = '#/members'")
+        navigate(browser, "#/members")
         browser.until(f"{TEXT}.split('Unreachable from the console').length === 3")
         made.members[2].kill()
         browser.until("document.querySelectorAll('.dot.down').length === 1")
