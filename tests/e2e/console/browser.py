@@ -38,6 +38,7 @@ FLAGS = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )  # fmt: skip
 KEY_CODES = {"Enter": 13, "Escape": 27}  # without a key code, the browser skips the key's default action
+DOUBLE_CLICK_MS = 500  # the usual upper limit for the time between the two clicks
 FIRST_SPARE_FD = 64  # well above descriptors 3 and 4, which Chromium uses for the DevTools pipe
 
 
@@ -174,21 +175,25 @@ class Browser:
         self.until(f"(target => (target?.click(), target))({target})")
 
     def double_click(self, text: str) -> None:
-        """Double-click a button in a dialog.
+        """Double-click a dialog's main button. The second click aims at the button that replaces it, even if it moved.
 
-        If the first click changes the dialog, the second click hits whichever element is then under the mouse.
+        Animations are paused, so that the time between the clicks is DOUBLE_CLICK_MS on a host of any speed.
         """
-        button = (
-            f"[...document.querySelectorAll('dialog button')].find(each => each.textContent === {json.dumps(text)})"
-        )
-        self.until(f"{button}?.getAnimations().length === 0")
-        x, y = self.run(
-            f"(box => [box.x + box.width * 0.8, box.y + box.height * 0.7])({button}.getBoundingClientRect())"
-        )
-        for count in (1, 2):
-            for what in ("mousePressed", "mouseReleased"):
-                self._call("Input.dispatchMouseEvent", type=what, x=x, y=y, button="left", clickCount=count)
-            self.run("new Promise(done => setTimeout(done, 150))")
+        button = "document.querySelector('dialog[open] .main')"
+        self.until(f"{button}?.textContent === {json.dumps(text)} && !{button}.getAnimations().length")
+        self._call("Animation.setPlaybackRate", playbackRate=0)
+        try:
+            for count in (1, 2):
+                box = self.run(f"(window.clicked = {button}).getBoundingClientRect().toJSON()")
+                at = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+                for what in ("mousePressed", "mouseReleased"):
+                    self._call("Input.dispatchMouseEvent", type=what, **at, button="left", clickCount=count)
+                if count == 1:
+                    self.until(f"!clicked.isConnected && {button}")
+                    self.run(f"{button}.getAnimations().forEach(each => each.currentTime = {DOUBLE_CLICK_MS})")
+        finally:
+            self._call("Animation.setPlaybackRate", playbackRate=1)
+        self.run("new Promise(done => setTimeout(done, 150))")  # lets a request of the second click arrive
 
     def hover(self, x: float, y: float) -> None:
         """Move the mouse to a point of the window."""
