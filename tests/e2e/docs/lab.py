@@ -119,10 +119,17 @@ def healthy_count(output: str) -> int:
     return len(set(re.findall(r"^(\S+) is healthy", output, re.MULTILINE)))
 
 
+def _has_storage_version(lab: Lab) -> bool:
+    """Return whether all members have set their storage version, which may take 4 s. etcd before 3.6 has none."""
+    rows = [line.split(", ") for line in lab.run("etcdctl endpoint status").splitlines()]
+    return all(storage[:3] == version[:3] for _, _, version, storage, *_ in rows if version[:3] not in ("3.4", "3.5"))
+
+
 def start(lab: Lab) -> None:
     """Start the members, enable authentication, and write a key that every procedure must keep."""
     lab.run(START)
     assert healthy_count(lab.run(HEALTH)) == 3
+    until(lambda: _has_storage_version(lab), 60, "a member has no storage version")  # `snapshot save` prints it
     assert "Authentication Enabled" in lab.run(ENABLE_AUTH)
     lab.run("etcdctl put kept yes")
 
