@@ -6,7 +6,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
-LAST_RELEASE := 83c3ee77
+LAST_RELEASE := 859fd1ee
 NEWEST := 3.15
 USE_WHEEL := $(filter 1,$(WHEEL))
 unexport WHEEL  # tests run make in copies of the checkout
