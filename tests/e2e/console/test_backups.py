@@ -26,6 +26,7 @@ from quorate.ops.probe.state import ArchiveListing
 from quorate.testing import EmbeddedMember
 from tests.compat.http.scrape import scrape, value
 from tests.e2e.console.browser import Browser
+from tests.e2e.console.pages import FITS
 from tests.e2e.console.serving import address_of, console
 from tests.e2e.ops.archives import DAY, GOOD, HOUR, QUORATE, FakeHistory, agent, reporting
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, run, running
@@ -104,7 +105,7 @@ def test_timeline_shows_gaps_and_selects_only_restorable_times(
         assert "That time cannot be restored" in browser.run(TEXT)
         assert shlex.split(browser.run(COMMANDS)[0])[4] == windows["histories"][1]["windows"][0]["start"]
         browser.size(360, 700)
-        assert browser.run("(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))")
+        assert browser.run(FITS)
         labels = browser.run(
             "[...document.querySelectorAll('section + section text')].map(t => t.getBoundingClientRect().toJSON())"
         )

@@ -90,13 +90,18 @@ def test_member_is_not_called_removed_without_a_member_list() -> None:
     assert (found["member"], found["has_member_list"]) == (None, False)
 
 
-def shows(browser: Browser, member_id: str, *texts: str) -> None:
-    """Open a member's page, or the table for "", and wait until it has all texts."""
-    navigate(browser, f"#/members?id={member_id}")  # the previous page may have the same texts
+def check_page(browser: Browser, *texts: str) -> None:
+    """Wait until the current page has all texts. It must fit the window, and show no missing value or error."""
     browser.until(f"{list(texts)}.every(text => {TEXT}.includes(text))", 60)
     assert browser.run(FITS)
     assert not browser.run(f"/undefined|NaN|null|false/.test({TEXT})")
     assert browser.problems == []
+
+
+def shows(browser: Browser, member_id: str, *texts: str) -> None:
+    """Open a member's page, or the table for "", and wait until it has all texts."""
+    navigate(browser, f"#/members?id={member_id}")  # the previous page may have the same texts
+    check_page(browser, *texts)
 
 
 @pytest.mark.process
@@ -160,9 +165,7 @@ def test_pages_show_html_in_a_name_as_text_and_a_learner_that_never_started(brow
         ids = {each.name: f"{each.ID:x}" for each in client.members()}
         with console(member.endpoint) as served:
             browser.open(served.next_address())
-            overview = [f"leader {name}", f"On for {name}", "has never started"]
-            browser.until(f"{overview}.every(text => {TEXT}.includes(text))", 60)
-            assert browser.run(FITS)
+            check_page(browser, f"leader {name}", f"On for {name}", "has never started")  # the Overview
             shows(browser, "", f"{name} leader")
             shows(browser, ids[name], "Healthy leader", f"Current leader\n{name}")
             assert browser.run("document.querySelector('h1').innerText") == name

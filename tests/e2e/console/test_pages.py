@@ -16,7 +16,7 @@ from quorate.client import BlockingClient
 from quorate.client.ops import put
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
-from tests.e2e.console.pages import HTML, TEXT, navigate, sign_in
+from tests.e2e.console.pages import FITS, HTML, TEXT, navigate, sign_in
 from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, running
@@ -784,7 +784,7 @@ def test_members_and_users_pages_list_members_users_and_permissions(
     try:
         navigate(page, "#/users")
         page.until(f"{TEXT}.includes('ada') && {TEXT}.includes('read /app/…')")
-        assert page.run("(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))")
+        assert page.run(FITS)
     finally:
         client.user_delete("ada")
         client.role_delete("reader")
