@@ -3,7 +3,7 @@
 Reading order:
 - Encodings: `revision`, `record`.
 - The index: `key_index`, with `key_map`, `sorted_keys`, `key_count_log`, `superseded` and `untracked`.
-  `loading` builds it.
+  `loading` builds it, and accepts the gaps in `converted` keys.
 - The store: `reader` (reads) with `value_cache` and `prefetcher`, `store` (transactions), `key_leases` (the interface
   to the lessor).
 - Range requests: `pins` (revisions that readers still need), `index_cursor` (long reads), `select` (filters, sorting).

@@ -8,7 +8,7 @@ At startup the steps run back to back. For a received snapshot they are spread o
 
 After the compact revision (1 if there was no compaction), no revision may be missing, and each must be a valid
 successor of its key's previous one. bbolt pages have no checksums, so this is how lost, stale or changed pages are
-detected.
+detected. The exception is keys that were `converted` from v2.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Final
 
 from quorate.errors import LocalDamageError
 from quorate.mvcc.compaction import read_meta_revision
+from quorate.mvcc.converted import may_be_converted
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap
@@ -53,6 +54,7 @@ class Loading:
         self._lease_by_key: KeyMap[int] = KeyMap()
         self._any_lease = False  # `_lease_by_key` may have entries
         self._compacted = max(self.finished, self.scheduled, 1)
+        self._converted = True  # all records so far may have been converted from v2
         self._main = 0
         self._sub = 0
         self._live = _Order()
@@ -90,15 +92,17 @@ class Loading:
 
     def _add(self, cursor: Cursor) -> None:
         index, leases, compacted = self.index, self._lease_by_key, self._compacted
-        main, sub = self._main, self._sub
+        main, sub, converted = self._main, self._sub, self._converted
         while cursor.next():
             self._pairs += 1
             self.size += cursor.end_at - cursor.key_at + cursor.skipped
             before, sub_before = main, sub
             main, sub, dead = revision_in(cursor.data, cursor.key_at, cursor.value_at)
             key, create, mod, version, lease = self._fields(cursor)
+            if converted:
+                converted = may_be_converted(main, sub, create, version, lease) and key not in index.entries.shard(key)
             follows = index.load(key, main, sub, dead, create, version)
-            if main > compacted:
+            if main > compacted and not converted:
                 if main == before:
                     contiguous = sub == sub_before + 1
                 else:
@@ -116,7 +120,7 @@ class Loading:
                 self._any_lease = True
             elif self._any_lease:
                 leases.shard(key).pop(key, None)
-        self._main, self._sub = main, sub
+        self._main, self._sub, self._converted = main, sub, converted
 
     def _fields(self, cursor: Cursor) -> tuple[bytes, int, int, int, int]:
         try:

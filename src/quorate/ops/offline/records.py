@@ -8,6 +8,7 @@ Every etcd version follows these rules, so a violation means corruption:
 - A put of version n is followed by version n+1 with the same `create_revision`, or by a tombstone. A put after a
   tombstone, and a key's first record if it is after the compact revision, has version 1 and was created at that
   revision.
+- Keys that were converted from v2 break the last two rules; see `mvcc.converted`.
 - An empty record exists only where `--bump-revision` wrote one, which also compacted up to that revision.
 
 Not detected: changed bytes in a value or a lease ID, or in a key that has only one record.
@@ -19,6 +20,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.errors import CorruptError
+from quorate.mvcc.converted import may_be_converted
 from quorate.mvcc.record import encode_key_value, encode_tombstone, key_value_fields
 from quorate.mvcc.revision import check_key, is_tombstone, main_of, sub_of
 from quorate.ops.offline.files import meta_value
@@ -40,6 +42,7 @@ class RecordCheck:
         self.more = 0  # problems beyond PROBLEMS_MAX
         self.compacted = compacted  # the highest revision for which a compaction was scheduled
         self._sub = 0
+        self._converted = True  # all records so far may have been converted from v2
         self._histories: dict[bytes, tuple[int, int]] = {}  # create revision and version, zeros after a tombstone
 
     @staticmethod
@@ -63,8 +66,13 @@ class RecordCheck:
             except ValueError as error:
                 self._note(self.malformed, f"revision {_shown(key)}: cannot unmarshal value: {error}")
             else:
+                name, create, _, version, _, lease = fields
+                fits = name not in self._histories and may_be_converted(
+                    main_of(key), sub_of(key), create, version, lease
+                )
+                self._converted = self._converted and fits
                 self._order(key)
-                self._record(key, value, fields)
+                self._record(key, value, fields, self._converted or (fits and main_of(key) <= self.compacted))
 
     def finish(self) -> None:
         """Add the number of problems that were not listed."""
@@ -79,7 +87,7 @@ class RecordCheck:
 
     def _order(self, key: bytes) -> None:
         main, sub = main_of(key), sub_of(key)
-        if main > self.compacted:
+        if main > self.compacted and not self._converted:
             if main == self.revision:
                 wanted = (main, self._sub + 1)
             else:
@@ -89,7 +97,9 @@ class RecordCheck:
                 self._note(self.problems, text)
         self.revision, self._sub = main, sub
 
-    def _record(self, key: bytes, value: bytes, fields: tuple[bytes, int, int, int, bytes, int]) -> None:
+    def _record(
+        self, key: bytes, value: bytes, fields: tuple[bytes, int, int, int, bytes, int], converted: bool
+    ) -> None:
         main = main_of(key)
         name, create, mod, version, data, lease = fields
         before = self._histories.get(name)
@@ -113,7 +123,7 @@ class RecordCheck:
             self._note(self.problems, f"revision {_shown(key)}: the record has the wrong mod_revision {mod}")
         elif value != encode_key_value(name, create, mod, version, data, lease):
             self._note(self.problems, f"revision {_shown(key)}: the record is not in etcd's encoding")
-        if not self._follows(main, create, version, before):
+        if not converted and not self._follows(main, create, version, before):
             text = f"key {name!r} has version {version} (create_revision {create}), but {_previous(before)}"
             self._note(self.problems, f"revision {_shown(key)}: {text}")
         self._histories[name] = (create, version)
