@@ -68,7 +68,7 @@ CLUSTER: Final = (
         (
             Edit(
                 "server/boot/bootstrap.py",
-                "            raise_commit(contents, index, self._meta_number(TERM))",
+                "            raise_commit(contents, index, term)",
                 "            pass",
             ),
         ),

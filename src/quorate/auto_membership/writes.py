@@ -10,9 +10,9 @@ from typing import Final
 from quorate.auto_membership.report import KEEPS, MAY_YIELD, UNDECIDED
 from quorate.raft.log import Log
 from quorate.raft.types import ENTRY_NORMAL, NO_LIMIT, Entry
-from quorate.server.boot.initial_entries import conf_changes
 from quorate.server.history.evidence import BOOTSTRAP_TERM
 from quorate.server.shared import entry as kinds
+from quorate.server.shared.raft_log import conf_changes
 
 _NOT_WRITES: Final = (
     # A member proposes these without a client. An expiry counts as a write, because it looks like a client's revoke.

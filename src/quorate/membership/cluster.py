@@ -51,7 +51,6 @@ REMOVE_NODE: Final = 1
 UPDATE_NODE: Final = 2
 ADD_LEARNER_NODE: Final = 3
 
-MEMBERS_BUCKET: Final = schema.MEMBERS
 _CALLER: Final = "membership/cluster.go"
 
 
@@ -124,6 +123,10 @@ class Cluster:
     def member_list(self) -> list[Member]:
         """Return all members by ascending id."""
         return [self.members[member_id] for member_id in sorted(self.members)]
+
+    def peer_urls(self) -> dict[int, list[str]]:
+        """Return the peer URLs of all members, by ascending id."""
+        return {member.id: member.peer_urls for member in self.member_list()}
 
     def members_json(self) -> bytes:
         """Return all members as JSON, in the form that is sent to peers."""
@@ -327,28 +330,6 @@ class Cluster:
             check_not_downgraded(self.version)
         except ValueError as error:  # the files are intact, and a newer server can use them
             raise CorruptError("db", -1, f"bucket cluster: {error}") from error
-
-    def adopt(self, older: Membership) -> None:
-        """Fill in data that older etcd versions stored only in their snapshot.
-
-        Older versions do not write a member's attributes (3.5.1), a promotion (3.5, etcd issue 19557) or the cluster
-        version (3.4) to the backend. A name and a promotion are never reverted, so even a snapshot that is older than
-        the backend is right about them.
-        """
-        for member_id, known in older.members.items():
-            member = self.members.get(member_id)
-            if member is None:
-                continue
-            # For an initial member, the backend has the name but not the client URLs.
-            complete = member.clone()
-            complete.name = member.name or known.name
-            complete.client_urls = member.client_urls or list(known.client_urls)
-            complete.is_learner = member.is_learner and known.is_learner
-            if complete != member:
-                self.members[member_id] = complete
-                self._save(complete)
-        if self.version is None and older.version is not None:
-            self.set_version(older.version)
 
     def replace(self, membership: Membership, backend: Backend) -> None:
         """Replace the membership, in memory and in the backend."""

@@ -13,15 +13,15 @@ A node with "Children": null is a value, one with an object is a directory. Read
 "Value". `Events` has exactly `Capacity` elements, nulls included, because 3.5 indexes it.
 
 `encode_v2store` and `decode_v2store` are inverses for members, removed IDs and version. The decoder validates its input
-and raises ValueError. Keys that clients wrote through the v2 API (etcd 3.5 and older) are not read. Their presence is
-reported, because etcd 3.6 refuses to start with them.
+and raises ValueError. Keys that clients wrote through the v2 API (etcd 3.5 and older) are not read. Only their
+top-level names are reported; see `server.boot.v2_keys`.
 Source: etcd's server/etcdserver/api/membership/storev2.go and server/etcdserver/api/v2store.
 """
 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.base.gotext import to_json
@@ -49,8 +49,8 @@ class Membership:
     members: dict[int, Member]
     removed: set[int]
     version: Version | None
-    has_user_data: bool = False
-    """True when the v2 store holds keys that are not etcd's own."""
+    user_keys: list[str] = field(default_factory=list)
+    """The top-level keys, users and roles that clients have written through the v2 API."""
 
 
 def _node(path: str, index: int, value: str, children: Json | None) -> Json:
@@ -184,16 +184,16 @@ def _decode_member(name: str, node: object) -> Member:
     return member_from_fields(fields)[0]
 
 
-def _has_user_data(root: Json) -> bool:
-    # etcd 3.5's empty directories for v2 users and roles, under /2, are not user data.
+def _user_keys(root: Json) -> list[str]:
+    found = []
     for name, node in root.items():
         children = _children(node, "/" + name)
-        if name == "2":
-            if any(_children(child, "/2") for child in children.values()):
-                return True
-        elif name != "0" and children:
-            return True
-    return False
+        if name == "2":  # its directories "users" and "roles" remain when they are emptied
+            for kind, child in children.items():
+                found += [f"{kind.removesuffix('s')} {each}" for each in _children(child, "/2")]
+        elif name != "0":
+            found += ["/" + each for each in children]
+    return sorted(found)
 
 
 def decode_v2store(data: bytes) -> Membership:
@@ -212,4 +212,4 @@ def decode_v2store(data: bytes) -> Membership:
         members[member.id] = member
     removed = {parse_hex_id(name) for name in _children(zero.get("removed_members", {}), "/0/removed_members")}
     version = parse_version(_value(zero["version"], "/0/version")) if "version" in zero else None
-    return Membership(members, removed, version, _has_user_data(root))
+    return Membership(members, removed, version, _user_keys(root))

@@ -29,6 +29,7 @@ from quorate.version import ETCD_VERSION, VERSION
 
 RECOMMENDED_REQUEST_BYTES: Final = 10 << 20
 _DOUBTFUL_HOURS: Final = 1000  # a retention of this size without a unit was probably meant as revisions
+_SKIP_V2_CHECK: Final = "write-only-skip-check"
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
 
@@ -61,6 +62,7 @@ def bootstrap_options(settings: MemberSettings, disk: Disk, log: Log, security: 
         force_new_cluster=settings.force_new_cluster,
         unsafe_no_fsync=settings.unsafe_no_fsync,
         replay_old_database=settings.auto_membership,
+        skip_v2_check=settings.v2_deprecation == _SKIP_V2_CHECK,
         backend=_backend_options(settings),
         store=_store_options(settings),
     )
@@ -232,6 +234,6 @@ def _log_settings(settings: MemberSettings, initialized: bool, cluster: dict[str
         "discovery-token": settings.registry.token if settings.registry else "",
         "downgrade-check-interval": format_duration(config.downgrade_check_ns),
         "max-learners": config.max_learners,
-        "v2-deprecation": "write-only",
+        "v2-deprecation": _SKIP_V2_CHECK if settings.v2_deprecation == _SKIP_V2_CHECK else "write-only",
     }
     log.info(_EMBED, "starting an etcd server", **fields)

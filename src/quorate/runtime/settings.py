@@ -76,6 +76,15 @@ class MemberSettings:
     auto_membership: bool = flag("auto-membership", "bool", False,
         "Form, join and repair the cluster of --initial-cluster automatically. --initial-cluster-state is ignored.")
     force_new_cluster: bool = flag("force-new-cluster", "bool", False, "Force to create a new one-member cluster.")
+    v2_deprecation: str = flag("v2-deprecation", "v2 stages", "write-only",
+        "Phase of v2store deprecation. Deprecated and scheduled for removal in v3.8. The default value is "
+        "enforced, ignoring user input.\nSupported values:\n  'not-yet'                // Issues a warning if "
+        "v2store have meaningful content (default in v3.5)\n  'write-only'             // Custom v2 state is not "
+        "allowed (default in v3.6)\n  'write-only-skip-check'  // Custom v2 state is not allowed similar to "
+        "'write-only', but bypass the v2 content check.\n  'write-only-drop-data'   // Custom v2 state will get "
+        "DELETED ! (planned default in v3.7)\n  'gone'                   // v2store is not maintained any longer. "
+        "(planned to cleanup anything related to v2store in v3.8).",
+        note="`write-only-skip-check` lets a migration drop v2 keys; every other value acts as `write-only`")
     unsafe_no_fsync: bool = flag("unsafe-no-fsync", "bool", False, "Disables fsync, unsafe, will cause data loss.")
     memory_mlock: bool = flag("memory-mlock", "bool", False,
         "Enable to enforce etcd pages (in particular bbolt) to stay in RAM.",

@@ -43,7 +43,7 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
         found = decode_v2store(inner.data)
         (known,) = found.members.values()
         assert (known.name, known.client_urls) == ("m1", [member.url])
-        assert (found.removed, found.version, found.has_user_data) == ({int(learner, 16)}, V3_7, False)
+        assert (found.removed, found.version, found.user_keys) == ({int(learner, 16)}, V3_7, [])
 
         # Add a removed member ID, so that the rewritten snapshot differs from the original.
         cluster = Cluster.from_membership(NullLog(), found)

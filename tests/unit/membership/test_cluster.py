@@ -8,7 +8,7 @@ from quorate.interfaces import NullLog
 from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, Cluster
 from quorate.membership.member import Member, member_json, promote_json
 from quorate.membership.v2store import decode_v2store
-from quorate.membership.version import V3_5, V3_6, Downgrade, Version
+from quorate.membership.version import V3_6, Downgrade, Version
 
 URLS = {"m1": ["http://127.0.0.1:24721"], "m2": ["http://127.0.0.1:24722"], "m3": ["http://127.0.0.1:24723"]}
 
@@ -261,31 +261,3 @@ def test_membership_from_snapshot_data_is_an_independent_copy():
     assert add(shadow, 9, "http://x:1", learner=True) is errors.TOO_MANY_LEARNERS
     shadow.apply(REMOVE_NODE, 7, b"")
     assert cluster.member(7) is not None
-
-
-def test_membership_missing_from_an_old_database_is_filled_in_from_the_snapshot():
-    """Old databases lack member names (etcd 3.5.1), the cluster version (3.4) or learner promotions (3.5)."""
-    backend = Buckets()
-    cluster = initial()
-    cluster.save_all(backend)
-    add(cluster, 7, "http://l:1", learner=True)
-    snapshot = Cluster.from_membership(NullLog(), cluster.membership())
-    for member in snapshot.member_list():
-        snapshot.update_attributes(member.id, f"n{member.id}", ["http://c:1"])
-    snapshot.apply(ADD_NODE, 7, promote_json(7))
-    snapshot.version = V3_5
-    add(snapshot, 9, "http://only-in-snapshot:1")
-    first, second, third = (member.id for member in cluster.member_list()[1:])
-    for member_id, name in ((first, ""), (second, "newer"), (third, "")):
-        cluster.update_attributes(member_id, name, [])
-
-    cluster.adopt(snapshot.membership())
-
-    again = Cluster(NullLog())
-    again.load(backend)
-    assert again.members == cluster.members
-    assert again.version == V3_5
-    names = {member.id: member.name for member in again.member_list()}
-    assert names == {7: "n7", first: f"n{first}", second: "newer", third: f"n{third}"}
-    assert all(again.member(each).client_urls == ["http://c:1"] for each in names)
-    assert not again.member(7).is_learner

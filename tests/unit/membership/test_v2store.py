@@ -58,7 +58,7 @@ def test_encoded_v2_store_matches_etcd():
 def test_v2_store_written_by_etcd_is_decoded():
     found = decode_v2store(UPSTREAM_SNAPSHOT.encode())
     assert found.members == {MEMBER.id: MEMBER}
-    assert (found.removed, found.version, found.has_user_data) == (set(), Version(3, 5), False)
+    assert (found.removed, found.version, found.user_keys) == (set(), Version(3, 5), [])
 
 
 def test_minimal_v2_store_json_is_decoded():
@@ -134,11 +134,11 @@ def test_malformed_snapshots_are_refused(data):
 @pytest.mark.parametrize(
     ("tree", "expected"),
     [
-        ('"1":{"Children":{}}', False),
-        ('"1":{"Children":{"foo":{"Value":"bar"}}}', True),
-        ('"2":{"Children":{"enabled":{"Value":"false"},"users":{"Children":{}}}}', False),
-        ('"2":{"Children":{"users":{"Children":{"root":{"Value":"x"}}}}}', True),
+        ('"1":{"Children":{}}', []),
+        ('"1":{"Children":{"foo":{"Value":"bar"},"_hidden":{"Children":{}}}}', ["/_hidden", "/foo"]),
+        ('"2":{"Children":{"enabled":{"Value":"false"},"users":{"Children":{}}}}', []),
+        ('"2":{"Children":{"users":{"Children":{"root":{"Value":"x"}}}}}', ["user root"]),
     ],
 )
 def test_keys_of_the_version_2_api_are_reported(tree, expected):
-    assert decode_v2store(f'{{"Root":{{"Children":{{{tree}}}}}}}'.encode()).has_user_data is expected
+    assert decode_v2store(f'{{"Root":{{"Children":{{{tree}}}}}}}'.encode()).user_keys == expected

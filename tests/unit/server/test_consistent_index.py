@@ -34,6 +34,7 @@ from quorate.raft.types import (
     Message,
     Snapshot,
 )
+from quorate.server.apply.old_membership import correct_membership
 from quorate.server.apply.pending import Pending
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.wal import raise_commit
@@ -448,6 +449,7 @@ def test_membership_of_etcd_3_4_data_is_rebuilt_from_the_raft_log(seen: int) -> 
         backend.put(schema.META, schema.CONSISTENT_INDEX, schema.encode_u64(seen))
     node.server.cluster.load(backend)
     applier = node.server.applier
+    correct_membership(node.server.cluster, backend, seen, 0, Snapshot(), entries, NullLog())
     applier.load(Snapshot())
     applier.apply(entries)
     assert raft_members(node) == raft_members(leader)

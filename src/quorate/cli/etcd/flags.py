@@ -237,15 +237,7 @@ _TABLE: Final[tuple[tuple[str, tuple[Flag | str, ...]], ...]] = (
              "HTTP proxy to use for traffic to discovery service. Will be deprecated in v3.7, and be decommissioned in "
              "v3.8."),
         "discovery-srv", "discovery-srv-name", "strict-reconfig-check", "pre-vote", "auto-compaction-retention",
-        "auto-compaction-mode",
-        Flag("v2-deprecation", "v2 stages", "write-only",
-             "Phase of v2store deprecation. Deprecated and scheduled for removal in v3.8. The default value is "
-             "enforced, ignoring user input.\nSupported values:\n  'not-yet'                // Issues a warning if "
-             "v2store have meaningful content (default in v3.5)\n  'write-only'             // Custom v2 state is not "
-             "allowed (default in v3.6)\n  'write-only-skip-check'  // Custom v2 state is not allowed similar to "
-             "'write-only', but bypass the v2 content check.\n  'write-only-drop-data'   // Custom v2 state will get "
-             "DELETED ! (planned default in v3.7)\n  'gone'                   // v2store is not maintained any longer. "
-             "(planned to cleanup anything related to v2store in v3.8)."),
+        "auto-compaction-mode", "v2-deprecation",
     )),
     ("Security", (
         Flag("cert-file", "string", "", "Path to the client server TLS cert file."),

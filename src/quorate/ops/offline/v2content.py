@@ -32,7 +32,7 @@ def check_v2_content(disk: Disk, paths: Paths, log: Log) -> None:
     if snapshot is not None:
         start = WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
         try:
-            in_store = decode_v2store(snapshot.data or b"").has_user_data
+            in_store = bool(decode_v2store(snapshot.data or b"").user_keys)
         except ValueError as error:
             raise BackupError(f"failed to recover v2store from snapshot: {error}") from None
     contents = read_wal(disk, paths.wal, start, log)

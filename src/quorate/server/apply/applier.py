@@ -116,7 +116,7 @@ class Applier:
             text = f"index {self.consistent_index} does not match with snapshot (index {snapshot.index})"
             raise LocalDamageError(self._backend.path, -1, text)
         self.stored_index = self.consistent_index
-        self.membership.start(snapshot, self.consistent_index, self.consistent_term)
+        self.membership.start(snapshot)
         self._auth.recover()
 
     def start_audit(self, audit: Recorder) -> None:
@@ -167,7 +167,7 @@ class Applier:
                 raise CorruptError("raft log", -1, f"entry {index} follows applied entry {self.applied_index}")
             data = entry.data
             if entry.type != ENTRY_NORMAL:
-                self.membership.change(entry, index > consistent, self.consistent_term, self.audit)
+                self.membership.change(entry, index > consistent, self.audit)
             elif data and index > consistent:
                 pending = proposals.take(data)
                 if pending is not None:
@@ -185,7 +185,7 @@ class Applier:
                 self.consistent_index = index
                 self.consistent_term = entry.term
             else:
-                self.membership.follow(entry, self.consistent_index, self.consistent_term)
+                self.membership.follow(entry, self.consistent_index)
             if started_ns > deadline_ns or place == self.machine.part_keys or self._unsaved > self._unsaved_max:
                 self._waiting = entries[place + 1 :]
                 break
@@ -402,7 +402,7 @@ class Applier:
             return machine.range(cast(pb.RangeRequest, request))
         if kinds.AUTH_FIRST <= kind <= kinds.AUTH_LAST:
             return self._auth_applier.execute(kind, request, machine.info, self.applied_index + 1, answer)
-        self.membership.execute(kind, request, self.applied_index)
+        self.membership.execute(kind, request, self.applied_index + 1)
         return b""
 
     def _revoke(self, request: pb.LeaseRevokeRequest) -> object:

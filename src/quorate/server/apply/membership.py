@@ -1,12 +1,10 @@
 """Applies the entries that change the membership, the cluster version or the Raft configuration.
 
 An entry that the database already contains is not executed again. If it is a configuration change, Raft must still
-apply it, unless it was rejected the first time. A shadow membership decides that: it starts from the snapshot's data
-and follows the entries. On reaching the database's index, the shadow completes the stored membership, because etcd up
-to 3.5 stores it incompletely or too early. A snapshot without data has the database's configuration and needs no
-shadow.
+apply it, unless the `shadow` finds that it was rejected the first time. A snapshot without data has the database's
+configuration and needs no shadow.
 
-Source: etcd server/etcdserver/server.go (applyConfChange) and apply_v2.go.
+Source: etcd server/etcdserver/server.go (applyConfChange).
 """
 
 from __future__ import annotations
@@ -14,36 +12,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, cast
 
-from quorate.errors import MEMBER_NOT_FOUND, PEER_URL_EXIST, CorruptError, RpcError
-from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, parse_hex_id, parse_member_json
-from quorate.membership.v2store import Membership, decode_v2store
-from quorate.membership.version import Downgrade, parse_version
+from quorate.errors import MEMBER_NOT_FOUND, CorruptError, RpcError
+from quorate.membership.version import Downgrade
 from quorate.proto import membership_pb2
-from quorate.proto.etcdserver_pb2 import Request
-from quorate.raft.codec import decode_conf_change
-from quorate.raft.types import (
-    ADD_LEARNER_NODE,
-    ADD_NODE,
-    ENTRY_CONF_CHANGE,
-    ENTRY_NORMAL,
-    NO_LIMIT,
-    REMOVE_NODE,
-    UPDATE_NODE,
-    ConfState,
-    Entry,
-    Snapshot,
-)
+from quorate.raft.types import REMOVE_NODE, UPDATE_NODE, ConfChange, ConfState, Entry, Snapshot
+from quorate.server.apply.old_membership import runs_on_v2store, take_shadow
+from quorate.server.apply.shadow import Shadow, version_of
+from quorate.server.apply.v2_entries import as_v3, writes_v2_key
 from quorate.server.audit.recorder import Recorder
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.raft_log import conf_change
 from quorate.storage import schema
 
 _CALLER: Final = "etcdserver/server.go"
-_ATTRIBUTES_PREFIX: Final = "/0/members/"
-_ATTRIBUTES_SUFFIX: Final = "/attributes"
-_VERSION_PATH: Final = "/0/version"
-_V2_ROOT: Final = b"/0/"  # occurs in every v2 API entry that has an effect
 
 
 class MembershipApplier:
@@ -61,21 +43,21 @@ class MembershipApplier:
         self._node = components.node
         self._transport = components.transport
         self._cluster = components.cluster
-        self._shadow = components.cluster
+        self._shadow: Shadow | None = None
+        self._has_warned_of_v2 = False
         self.conf_state = ConfState()
         self.removed = False
 
-    def start(self, snapshot: Snapshot, seen: int, term: int) -> None:
-        """Start after a snapshot. The database contains the entries up to `seen`, whose term is `term` (0: unknown)."""
+    def start(self, snapshot: Snapshot) -> None:
+        """Start after a snapshot. The database may contain later entries."""
         self.conf_state = snapshot.conf_state
         if snapshot.index > 0 and not snapshot.data:
-            self._shadow = self._cluster
+            self._shadow = None
             self.note_removal()
             return
-        self._shadow = Cluster.from_membership(self._log, membership_at(snapshot), NO_LIMIT)
-        self._shadow.set_id(self._cluster.local_id, self._cluster.cluster_id)
-        if snapshot.index == seen:
-            self._complete(term)
+        self._shadow = Shadow(self._log, snapshot, self._cluster, runs_on_v2store(self._backend, snapshot))
+        if self._shadow.v2_keys:
+            self._warn_of_v2("a Raft snapshot")
 
     def note_removal(self) -> None:
         """Set `removed` if the loaded membership lists this member as removed."""
@@ -83,103 +65,69 @@ class MembershipApplier:
 
     # -- New entries
 
-    def execute(self, kind: int, request: object, before: int) -> None:
-        """Execute a membership or version request. `before` is the index of the previous entry."""
+    def execute(self, kind: int, request: object, index: int) -> None:
+        """Execute the membership or version request of the entry at `index`."""
         cluster = self._cluster
-        if kind == kinds.CLUSTER_VERSION_SET:
-            self._set_version(cast(membership_pb2.ClusterVersionSetRequest, request).ver, cluster, before)
-        elif kind == kinds.CLUSTER_MEMBER_ATTR_SET:
-            published = cast(membership_pb2.ClusterMemberAttrSetRequest, request)
-            attributes = published.member_attributes
-            cluster.update_attributes(published.member_ID, attributes.name, list(attributes.client_urls))
+        request = as_v3(request, index)
+        if isinstance(request, membership_pb2.ClusterVersionSetRequest):
+            old, version = cluster.version, version_of(request, index)
+            cluster.set_version(version)
+            self.on_version(old is not None and version < old)
+        elif isinstance(request, membership_pb2.ClusterMemberAttrSetRequest):
+            attributes = request.member_attributes
+            cluster.update_attributes(request.member_ID, attributes.name, list(attributes.client_urls))
         elif kind == kinds.DOWNGRADE_INFO_SET:
             info = cast(membership_pb2.DowngradeInfoSetRequest, request)
             cluster.set_downgrade(Downgrade(True, info.ver) if info.enabled else Downgrade())
-        elif kind == kinds.V2:
-            self._execute_v2(cast(Request, request), before + 1, cluster)
-        elif kind != kinds.DOWNGRADE_VERSION_TEST:
-            text = f"entry after {before} is a request of kind {kind}, which is not supported"
-            raise CorruptError("raft log", -1, text)
+        elif writes_v2_key(request):
+            self._warn_of_v2("the Raft log")
+        elif kind not in (kinds.V2, kinds.DOWNGRADE_VERSION_TEST):
+            raise CorruptError("raft log", -1, f"entry {index} is a request of kind {kind}, which is not supported")
 
-    def _execute_v2(self, request: Request, index: int, cluster: Cluster) -> None:
-        """Execute a v2 request that sets member attributes or the cluster version. Other ones do not affect v3."""
-        path = request.Path
-        if request.Method == "PUT" and path == _VERSION_PATH:
-            self._set_version(request.Val, cluster, index - 1)
-        elif request.Method == "PUT" and path.startswith(_ATTRIBUTES_PREFIX) and path.endswith(_ATTRIBUTES_SUFFIX):
-            try:
-                member_id = parse_hex_id(path[len(_ATTRIBUTES_PREFIX) : -len(_ATTRIBUTES_SUFFIX)])
-                stored = parse_member_json(request.Val)[0]
-            except (ValueError, RecursionError) as error:
-                raise CorruptError("raft log", -1, f"entry {index}: member attributes: {error}") from error
-            cluster.update_attributes(member_id, stored.name, stored.client_urls)
-        else:
-            fields = {"method": request.Method, "path": path}
-            self._log.debug(_CALLER, "ignored an entry of the v2 API", **fields)
-
-    def _set_version(self, text: str, cluster: Cluster, before: int) -> None:
-        try:
-            version = parse_version(text)
-        except ValueError as error:
-            raise CorruptError("raft log", -1, f"entry after {before}: cluster version: {error}") from error
-        old = cluster.version
-        cluster.set_version(version)
-        self.on_version(old is not None and version < old)
+    def _warn_of_v2(self, source: str) -> None:
+        if not self._has_warned_of_v2:
+            self._has_warned_of_v2 = True
+            advice = "Quorate does not serve them, and its next Raft snapshot lacks them; copy what you need to v3"
+            self._log.warn(_CALLER, f"ignoring v2 keys in {source}", advice=advice)
 
     # -- Configuration changes, and entries that the database already contains
 
-    def change(self, entry: Entry, new: bool, term: int, audit: Recorder | None = None) -> None:
-        """Apply a configuration change. `new` is True if the database does not contain it. `term` is as in `start`."""
-        if entry.type != ENTRY_CONF_CHANGE:
-            raise CorruptError("raft log", -1, f"entry {entry.index}: unsupported type of configuration change")
-        try:
-            change = decode_conf_change(entry.data or b"")
-        except ValueError as error:
-            raise CorruptError("raft log", -1, f"entry {entry.index}: configuration change: {error}") from error
-        kind, node_id, context = change.type, change.node_id, change.context or b""
-        cluster = self._cluster if new else self._shadow
-        # A database without a term may lack voters, which etcd 3.4 stored elsewhere.
-        additions = (ADD_NODE, ADD_LEARNER_NODE) if term else (ADD_LEARNER_NODE,)
-        known = not new and cluster is self._cluster  # already in the configuration that Raft started with
-        # Raft treats member ID 0 as an empty change, but the client that requested it must get an error.
-        refused = MEMBER_NOT_FOUND if node_id == 0 or known else cluster.validate(kind, node_id, context)
-        if not new and refused is None and kind in additions and not self._cluster.has_seen(node_id):
-            refused = PEER_URL_EXIST  # or too many learners; the shadow may no longer show the reason
-        if new and audit is not None:
-            audit.run(audit.conf_change, entry, change, refused)
-        if refused is not None:
-            change.node_id = 0
-            self.conf_state = self._node.apply_conf_change(change)
-        else:
-            self.conf_state = self._node.apply_conf_change(change)
-            cluster.apply(kind, node_id, context)
-            if new:
-                self._backend.put(schema.META, schema.CONF_STATE, schema.encode_conf_state(self.conf_state))
-            self._update_transport(kind, node_id)
-        if new:
-            self.on_conf_change(change.id, refused)
-
-    def follow(self, entry: Entry, seen: int, term: int) -> None:
-        """Update the shadow from an entry that the database already contains. The arguments are as in `start`."""
-        if self._shadow is self._cluster:
+    def change(self, entry: Entry, new: bool, audit: Recorder | None = None) -> None:
+        """Apply a configuration change. `new` is True if the database does not contain it."""
+        change, shadow = conf_change(entry), self._shadow
+        if not new:
+            # Without a shadow, the change is already in the configuration that Raft started with.
+            self._configure(change, shadow is not None and shadow.change(change))
             return
-        data = entry.data
-        if entry.type == ENTRY_NORMAL and data and _V2_ROOT in data:
-            parsed = kinds.parse_entry(data, entry.index)
-            if parsed.kind == kinds.V2:
-                self._execute_v2(cast(Request, parsed.request), entry.index, self._shadow)
-        if entry.index == seen:
-            self._complete(term)
+        kind, node_id, context = change.type, change.node_id, change.context or b""
+        # Raft treats member ID 0 as an empty change, but the client that requested it must get an error.
+        refused = MEMBER_NOT_FOUND if node_id == 0 else self._cluster.validate(kind, node_id, context)
+        if audit is not None:
+            audit.run(audit.conf_change, entry, change, refused)
+        if refused is None:
+            self._cluster.apply(kind, node_id, context)
+        self._configure(change, refused is None)
+        if refused is None:
+            self._backend.put(schema.META, schema.CONF_STATE, schema.encode_conf_state(self.conf_state))
+        self.on_conf_change(change.id, refused)
 
-    def _complete(self, term: int) -> None:
-        """Complete the database's membership from the shadow, which has reached the database's index.
+    def _configure(self, change: ConfChange, is_accepted: bool) -> None:
+        """Pass a configuration change to Raft and the transport."""
+        if not is_accepted:
+            change.node_id = 0
+        self.conf_state = self._node.apply_conf_change(change)
+        if is_accepted:
+            self._update_transport(change.type, change.node_id)
 
-        etcd up to 3.4, which stores no term, writes membership changes before it writes the index of their entries.
-        """
-        if term == 0:
-            self._cluster.replace(self._shadow.membership(), self._backend)
-        else:
-            self._cluster.adopt(self._shadow.membership())
+    def follow(self, entry: Entry, seen: int) -> None:
+        """Take note of an entry that the database already contains. `seen` is the index of the database's last one."""
+        shadow = self._shadow
+        if shadow is None or not shadow.is_authoritative:
+            return
+        if writes_v2_key(shadow.follow(entry)):
+            self._warn_of_v2("the Raft log")
+        if entry.index == seen and take_shadow(self._cluster, self._backend, shadow, self._log):
+            self._transport.reset_peers(self._cluster.peer_urls())
 
     def _update_transport(self, kind: int, node_id: int) -> None:
         if node_id == self._cluster.local_id:
@@ -192,27 +140,3 @@ class MembershipApplier:
             self._transport.update_peer(node_id, member.peer_urls)
         elif member is not None:
             self._transport.add_peer(node_id, member.peer_urls)
-
-
-def stored_membership(snapshot: Snapshot) -> Membership:
-    """Return the membership in a snapshot's data, if it has any. Raises CorruptError if the data is invalid."""
-    try:
-        return decode_v2store(snapshot.data) if snapshot.data else Membership({}, set(), None)
-    except ValueError as error:
-        raise CorruptError("raft snapshot", snapshot.index, str(error)) from error
-
-
-def membership_at(snapshot: Snapshot) -> Membership:
-    """Return the membership as of a snapshot's index.
-
-    The Raft configuration decides who is a member, because the data may come from a leader whose state was ahead of
-    that index.
-    """
-    stored = stored_membership(snapshot)
-    learners = snapshot.conf_state.learners
-    members: dict[int, Member] = {}
-    for member_id in [*snapshot.conf_state.voters, *learners]:
-        known = stored.members.get(member_id)
-        members[member_id] = Member(member_id, []) if known is None else known.clone()
-        members[member_id].is_learner = member_id in learners
-    return Membership(members, stored.removed - members.keys(), stored.version)

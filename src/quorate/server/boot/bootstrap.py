@@ -5,12 +5,13 @@ A start is a restart if a WAL segment exists. No other file affects that decisio
 The first start creates the directories, derives the member and cluster IDs from the initial cluster and its token,
 creates a WAL with those IDs in its metadata, and writes the cluster's first entries. A restart loads, in order:
 
-    newest snapshot recorded in the WAL -> `db`, or the received database of that snapshot -> membership ->
-    WAL from the snapshot on -> Raft, which delivers every entry after the snapshot again
+    newest snapshot recorded in the WAL -> `db`, or the received database of that snapshot ->
+    WAL from the snapshot on -> membership -> Raft, which delivers every entry after the snapshot again
 
-A database below storage version 3.6 does not hold the complete membership. The snapshot's .snap file and the entries
-after it supply the rest. From 3.6 on, .snap files are written but not read. They allow a rollback to etcd 3.6, and they
-mark a snapshot record in the WAL as valid, because `--force-new-cluster` abandons records of the old cluster.
+A database below storage version 3.6 may hold a wrong membership. The snapshot's .snap file and the entries after it
+replace that (`apply.old_membership`). From 3.6 on, .snap files are written but not read. They allow a rollback to etcd
+3.6, and they mark a snapshot record in the WAL as valid, because `--force-new-cluster` abandons records of the old
+cluster.
 
 Everything is validated before it is used. A CorruptError names the file, and the offset if there is one, and nothing is
 left half loaded. Old files are purged only once everything has loaded, because `quorate recover` may need them. The
@@ -36,9 +37,9 @@ from quorate.base.start_error import StartError
 from quorate.errors import LocalDamageError
 from quorate.interfaces import Disk, Log, Loop
 from quorate.lease.lessor import Lessor
-from quorate.membership.cluster import MEMBERS_BUCKET, Cluster
+from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id, parse_initial_cluster
-from quorate.membership.v2store import Membership, decode_v2store
+from quorate.membership.v2store import decode_v2store
 from quorate.membership.version import SERVER_VERSION, V3_5, V3_6, Version, parse_version, storage_steps
 from quorate.mvcc.store import Store, StoreOptions
 from quorate.mvcc.watch.hub import WatchHub
@@ -48,6 +49,7 @@ from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import NO_LIMIT, ConfState, Entry, HardState, Snapshot
 from quorate.sched.thresholds import thresholds
+from quorate.server.apply.old_membership import correct_membership
 from quorate.server.boot.corruption_check import check_history
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.boot.initial_cluster import check_initial, has_duplicate, warn_of_stale_peer_urls
@@ -70,6 +72,7 @@ from quorate.server.boot.join import (
 from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
+from quorate.server.boot.v2_keys import refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
@@ -79,16 +82,7 @@ from quorate.server.shared.transport import Transport
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt import Db
 from quorate.storage.purge import Purge
-from quorate.storage.schema import (
-    BUCKETS,
-    CONSISTENT_INDEX,
-    MEMBERS_REMOVED,
-    META,
-    STORAGE_VERSION,
-    TERM,
-    decode_u64,
-    member_key,
-)
+from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, META, STORAGE_VERSION, TERM, decode_u64
 from quorate.storage.snapfile import clean_up, load_newest, release_snap_dbs, remove_beyond, snap_db_name, snap_name
 from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
@@ -127,6 +121,9 @@ class BootstrapOptions:
 
     replay_old_database: bool = False
     """Whether to start on a database that is older than the newest snapshot, if the WAL has the missing entries."""
+
+    skip_v2_check: bool = False
+    """Whether to start although the newest snapshot has keys of the v2 API. See `v2_keys`."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
@@ -213,7 +210,7 @@ class Bootstrap:
         return self._empty_cluster(local_id, initial.cluster_id)
 
     def _note_peers(self, initial: Cluster) -> None:
-        self.first_peers = {member.id: member.peer_urls for member in initial.member_list()}
+        self.first_peers = initial.peer_urls()
 
     def _empty_cluster(self, local_id: int, cluster_id: int) -> Cluster:
         # The first entries fill it, in the transaction in which they are applied.
@@ -332,14 +329,13 @@ class Bootstrap:
         config = self.config
         records = valid_snapshots(self.disk, config.wal_dir, self.log)
         snapshot, complete = self._starting_snapshot(records, index)
-        membership = Membership({}, set(), None)
         if snapshot is None:
             self.log.info(_CALLER, "No snapshot found. Recovering WAL from scratch!")
         else:
             fields: dict[str, object] = {"snapshot-index": snapshot.index, "walSnaps-count": len(records)}
             self.log.info(_CALLER, "constructed a snapshot from WAL record", **fields)
             if not complete:
-                membership = self._membership_of(snapshot)
+                self._check_v2store(snapshot)
             if index < snapshot.index:
                 index = self._adopt_received(snapshot, index)
         start = WalSnapshot() if snapshot is None else WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
@@ -354,10 +350,15 @@ class Bootstrap:
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
         self._fill_log(snapshot, contents, index, local_id)
+        cluster = Cluster(self.log, config.max_learners)
+        cluster.set_id(local_id, cluster_id)
+        cluster.load(self.backend)
+        term = self._meta_number(TERM)
+        correct_membership(cluster, self.backend, index, term, snapshot or Snapshot(), contents.entries, self.log)
         if self.options.force_new_cluster:
-            self._force_new_cluster(snapshot, contents, index, local_id, cluster_id)
+            self._force_new_cluster(snapshot, contents, index, cluster)
         else:
-            raise_commit(contents, index, self._meta_number(TERM))
+            raise_commit(contents, index, term)
             # Save this before any new snapshot record, because records beyond the WAL's commit index are ignored.
             self.wal.save(contents.hard_state, [])
             fields = {
@@ -367,9 +368,9 @@ class Bootstrap:
             }
             self.log.info(_CALLER, "restarting local member", **fields)
         if snapshot is not None and complete:
-            snapshot.conf_state = _configuration(self.backend, self.log)
+            snapshot.conf_state = _configuration(cluster, self.db_path)
         self._fill_storage(snapshot, contents.hard_state, contents.entries)
-        return self._load_cluster(membership, local_id, cluster_id)
+        return cluster
 
     def _is_unfinished(self, contents: WalContents, index: int) -> bool:
         """Return whether a crash interrupted the first start, so that the WAL lacks all or part of its first records.
@@ -399,12 +400,15 @@ class Bootstrap:
         self._note_peers(initial)
         return self._empty_cluster(local_id, cluster_id)
 
-    def _membership_of(self, snapshot: Snapshot) -> Membership:
+    def _check_v2store(self, snapshot: Snapshot) -> None:
+        """Refuse a snapshot whose data is invalid, or has keys that a migration would lose."""
         path = f"{self.config.snap_dir}/{snap_name(snapshot.term, snapshot.index)}"
         try:
-            return decode_v2store(snapshot.data or b"")
+            keys = decode_v2store(snapshot.data or b"").user_keys
         except ValueError as error:
             raise LocalDamageError(path, -1, str(error)) from error
+        if not self.options.skip_v2_check and _stored_version(self.backend) < V3_6:
+            refuse_v2_keys(self.disk, self.config, keys)
 
     def _adopt_received(self, snapshot: Snapshot, index: int) -> int:
         """Install the database of a snapshot from the leader, if a crash interrupted that.
@@ -479,16 +483,16 @@ class Bootstrap:
         )
 
     def _force_new_cluster(
-        self, snapshot: Snapshot | None, contents: WalContents, index: int, local_id: int, cluster_id: int
+        self, snapshot: Snapshot | None, contents: WalContents, index: int, cluster: Cluster
     ) -> None:
         """Make this member a single-member cluster: drop uncommitted entries and remove all other members."""
-        state = contents.hard_state
+        state, local_id = contents.hard_state, cluster.local_id
         old_commit = state.commit
         last = contents.entries[-1].index if contents.entries else 0
         # A change of the commit index alone is not written to the WAL, so the database may know a later one.
         commit = min(max(old_commit, index), max(last, old_commit))
         entries = [entry for entry in contents.entries if entry.index <= commit]
-        if self.backend.get(MEMBERS_REMOVED, member_key(local_id)) is not None or removes(entries, local_id):
+        if local_id in cluster.removed or removes(entries, local_id):
             raise StartError(
                 f"member {hex_id(local_id)} was removed from its cluster and cannot use --force-new-cluster; to start "
                 f"a new cluster from its data, run: etcdutl snapshot restore {self.db_path} "
@@ -496,7 +500,7 @@ class Bootstrap:
             )
         quarantine = Quarantine(self.disk, self.config.snap_dir)
         is_copy = quarantine.read()[0] == COPY
-        if is_copy and Cluster.from_backend(self.log, self.backend).urls_taken(self.options.peer_urls, local_id):
+        if is_copy and cluster.urls_taken(self.options.peer_urls, local_id):
             found = "at another member's peer URL, --force-new-cluster would make the running members exit"
             raise CopyError(quarantine.copy_advice(found))
         check_loads(self.backend.tx)  # before any entry is dropped
@@ -510,26 +514,13 @@ class Bootstrap:
         contents.entries = entries + added
         contents.hard_state = HardState(state.term, state.vote, commit + len(added))
         fields: dict[str, object] = {
-            "cluster-id": hex_id(cluster_id),
+            "cluster-id": hex_id(cluster.cluster_id),
             "local-member-id": hex_id(local_id),
             "wal-commit-index": old_commit,
             "commit-index": contents.hard_state.commit,
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
         self.log.warn(_CALLER, "remove --force-new-cluster now; another start with it can remove all other members")
-
-    def _load_cluster(self, membership: Membership, local_id: int, cluster_id: int) -> Cluster:
-        """Return the cluster as of the db's consistent index."""
-        cluster = Cluster(self.log, self.config.max_learners)
-        cluster.set_id(local_id, cluster_id)
-        if self.backend.range(MEMBERS_BUCKET, b"", b"\xff", 1):
-            cluster.load(self.backend)
-            cluster.adopt(membership)
-        elif membership.members:
-            cluster.replace(membership, self.backend)
-        else:
-            cluster.attach(self.backend)
-        return cluster
 
     # -- Common
 
@@ -583,12 +574,11 @@ class Bootstrap:
         )
 
 
-def _configuration(backend: Backend, log: Log) -> ConfState:
+def _configuration(cluster: Cluster, db_path: str) -> ConfState:
     """Return Raft's configuration as of the database's consistent index."""
-    cluster = Cluster.from_backend(log, backend)
     voters = [member.id for member in cluster.voters()]
     if not voters:
-        raise LocalDamageError(backend.path, -1, "bucket members: no voting member")
+        raise LocalDamageError(db_path, -1, "bucket members: no voting member")
     return ConfState(voters, [member.id for member in cluster.member_list() if member.is_learner])
 
 

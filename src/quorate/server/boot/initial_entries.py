@@ -9,11 +9,11 @@ Source: etcd's server/etcdserver/bootstrap.go, raft's bootstrap.go, server/stora
 
 from __future__ import annotations
 
-from quorate.errors import CorruptError
-from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, Cluster
+from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, Cluster
 from quorate.membership.member import Member, member_json, promote_json
-from quorate.raft.codec import decode_conf_change, encode_conf_change
+from quorate.raft.codec import encode_conf_change
 from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, ConfChange, Entry, HardState, Snapshot
+from quorate.server.shared.raft_log import conf_changes
 
 _LOST_PEER_URL = "http://localhost:2380"
 """The peer URL for a member whose own record is lost. etcd uses the same URL."""
@@ -46,22 +46,6 @@ def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, 
 def removes(entries: list[Entry], member_id: int) -> bool:
     """Return whether any of the entries removes a member."""
     return any(change.type == REMOVE_NODE and change.node_id == member_id for change in conf_changes(entries))
-
-
-def conf_changes(entries: list[Entry]) -> list[ConfChange]:
-    """Return the configuration changes among the entries. Raises CorruptError."""
-    found = []
-    for entry in entries:
-        if entry.type != ENTRY_CONF_CHANGE:
-            continue
-        try:
-            change = decode_conf_change(entry.data or b"")
-        except ValueError as error:
-            raise CorruptError("raft log", -1, f"entry {entry.index}: configuration change: {error}") from error
-        if change.type not in (ADD_NODE, ADD_LEARNER_NODE, REMOVE_NODE, UPDATE_NODE):
-            raise CorruptError("raft log", -1, f"entry {entry.index}: unknown ConfChange type {change.type}")
-        found.append(change)
-    return found
 
 
 def filling_entries(last: int, index: int, term: int) -> list[Entry]:

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import re
 from contextlib import ExitStack
-from itertools import pairwise
 from typing import Final
 
 from quorate.errors import CorruptError, LocalDamageError
@@ -26,12 +25,12 @@ from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import key_value_fields
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.raft.codec import decode_conf_change
-from quorate.raft.storage import UnloadedEntry
 from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from quorate.server.boot.restored_db import DATA_BUCKETS, is_old_wal
 from quorate.server.boot.stored_state import read_state, view_of
 from quorate.server.boot.wal import read_wal
 from quorate.server.shared import entry as kinds
+from quorate.server.shared.raft_log import has_padding, loaded
 from quorate.storage import schema
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.snapfile import decode_snap, snap_name
@@ -107,17 +106,6 @@ def highest_snap_index(names: list[str]) -> int:
     return max((int(found[1], 16) for found in map(_SNAP_NAME.fullmatch, names) if found), default=0)
 
 
-def has_padding(entries: list[Entry]) -> bool:
-    """Return whether any of these consecutive entries, except the first, may stand for an entry that was lost.
-
-    A membership change that the leader dropped, because another was pending, looks the same.
-    """
-    return any(
-        each.term == before.term and not each.data and not isinstance(each, UnloadedEntry)
-        for before, each in pairwise(entries)
-    )
-
-
 def ids_until(index: int, records: list[WalSnapshot], entries: list[Entry]) -> set[int]:
     """Return IDs that were certainly members at or before `index`. Only the changes of term 1 are never rejected."""
     states = [each.conf_state for each in records if each.index <= index and each.conf_state is not None]
@@ -160,7 +148,7 @@ def _last_certain_put(view: ReadView, applied: list[Entry], index: int) -> PutRe
             break
         if entry.type != ENTRY_NORMAL:
             continue
-        data = (entry.load() if isinstance(entry, UnloadedEntry) else entry).data
+        data = loaded(entry).data
         parsed = kinds.parse_entry(data or b"", entry.index)
         if parsed.kind in _HIDING:
             break

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, Loop
@@ -16,6 +17,7 @@ from quorate.mvcc.loading import Loading
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.sched.thresholds import thresholds
+from quorate.server.apply.shadow import stored_membership
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.bolt.reach import Reach
@@ -24,6 +26,9 @@ from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
+
+V2_KEYS_RECEIVED: Final = "v2-keys-received"
+"""An empty file in `member`: Quorate has stored a leader's snapshot with v2 keys. See `boot.v2_keys`."""
 
 
 def save_received(
@@ -37,6 +42,10 @@ def save_received(
     times: snapfile.SaveTimes,
 ) -> None:
     """Write a received snapshot's .snap file, and then its WAL records. Runs in the storage thread."""
+    if stored_membership(snapshot).user_keys:
+        member = directory.rpartition("/")[0]
+        disk.open(f"{member}/{V2_KEYS_RECEIVED}", create=True).close()
+        disk.sync_dir(member)
     snapfile.save(disk, directory, snapshot, log, times)
     wal.save_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
     if state is not None:

@@ -34,7 +34,7 @@ from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.memory_limit import RAFT_LOG, share
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
-from quorate.server.apply.membership import stored_membership
+from quorate.server.apply.old_membership import correct_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
 from quorate.server.history.guard import HistoryGuard
 from quorate.server.history.old_database import OldDatabase
@@ -307,8 +307,10 @@ class Snapshots:
         components, snapshot, backend = self._components, received.snapshot, self._backend
         for bucket in schema.BUCKETS:
             backend.create_bucket(bucket)
-        self._cluster.load(backend)  # first, because the applier completes it
+        self._cluster.load(backend)  # first, because the applier refers to it
         self._applier.load(snapshot)
+        seen, term = self._applier.consistent_index, self._applier.consistent_term
+        correct_membership(self._cluster, backend, seen, term, snapshot, [], self._log)
         assert received.loading is not None
         leases = components.lessor.replace(received.leases)
         index = components.store.restore_from(backend, received.loading)
@@ -316,12 +318,10 @@ class Snapshots:
         components.alarms.recover()
         if self._applier.audit is not None:
             self._applier.audit.run(self._applier.audit.snapshot_installed)
-        if snapshot.data:
-            self._cluster.adopt(stored_membership(snapshot))
         self._applier.membership.note_removal()
         self.index = max(self.index, snapshot.index)
         self._release_wal(snapshot.index)
-        self._transport.reset_peers({member.id: member.peer_urls for member in self._cluster.member_list()})
+        self._transport.reset_peers(self._cluster.peer_urls())
         self._log.info(_CALLER, "applied snapshot", **{"snapshot-index": snapshot.index})
 
     # -- Old files

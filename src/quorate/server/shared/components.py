@@ -57,7 +57,7 @@ class ServerComponents:
 
     def peers_to_dial(self) -> dict[int, list[str]]:
         """Return the peer URLs of the other members that are known at the start, by member ID."""
-        known = {**self.first_peers, **{member.id: member.peer_urls for member in self.cluster.member_list()}}
+        known = {**self.first_peers, **self.cluster.peer_urls()}
         excluded = {self.member_id, *self.cluster.removed}
         return {member_id: urls for member_id, urls in known.items() if member_id not in excluded}
 

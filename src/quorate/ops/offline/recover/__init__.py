@@ -3,7 +3,7 @@
 Reading order:
 
     survivor    what a stopped member's files say about its Raft log and its cluster
-    salvage     the latest state that its files still hold, if they are damaged
+    salvage     the latest state that its files still hold, if they are damaged; `database_only` finds what it lacks
     contents    its revision, keys and alarms, and the samples that identify its history
     report      the same as JSON, for comparing survivors on different machines
     plan        which survivor is used, and whether writes may be lost

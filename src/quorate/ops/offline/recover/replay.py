@@ -33,7 +33,7 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
     """Apply the entries up to `last_index` and commit the database. Raises StartError, CorruptError, OSError."""
     loop = _BlockingLoop()
     config = ServerConfig(data_dir=data_dir, quota_bytes=-1)
-    options = BootstrapOptions(new_cluster=False, replay_old_database=True)
+    options = BootstrapOptions(new_cluster=False, replay_old_database=True, skip_v2_check=True)
     components = Bootstrap(loop, disk, NullLog(), config, options).run()
     try:
         server = Server(components)

@@ -19,11 +19,13 @@ from quorate.membership.member import compute_cluster_id
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import BackupError, Paths, reading
+from quorate.ops.offline.recover.database_only import database_only
 from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapshot
-from quorate.server.boot.old_db import has_padding, highest_snap_index, mismatch
+from quorate.server.boot.old_db import highest_snap_index, mismatch
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import read_metadata
 from quorate.server.history.id_file import read_owner
+from quorate.server.shared.raft_log import has_padding
 from quorate.storage import snapfile
 from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
@@ -85,7 +87,7 @@ def missing_writes(disk: Disk, paths: Paths, scan: WalScan, found: Salvage) -> s
         return f"The WAL's end is unreadable or missing, so any writes after Raft index {last} cannot be recovered."
     if has_padding([Entry(ENTRY_NORMAL, found.stored.term, found.stored.index, None), *found.entries]):
         return "The WAL has empty entries that may stand for writes that only the lost database had."
-    return ""
+    return "" if found.base else database_only(disk, paths.db, found.entries)
 
 
 def identify(disk: Disk, paths: Paths, scan: WalScan, found: Salvage, peer_urls: list[str]) -> tuple[int, int]:

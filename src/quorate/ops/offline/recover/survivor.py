@@ -187,8 +187,8 @@ def _inspect_damaged(disk: Disk, host: str, paths: Paths, diagnosis: str, peer_u
 
 def _nothing_left(paths: Paths, diagnosis: str) -> BackupError:
     return BackupError(
-        f"{diagnosis}. Nothing can be saved from {paths.data_dir}: it has no intact database, and its WAL does not "
-        "reach back to the cluster's beginning. Nothing was changed. Use another survivor, or restore a backup "
+        f"{diagnosis}. Nothing can be saved from {paths.data_dir}: it has no intact database, and its WAL lacks "
+        "the cluster's first writes. Nothing was changed. Use another survivor, or restore a backup "
         "(see `quorate restore --help`)"
     )
 

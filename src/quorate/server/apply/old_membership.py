@@ -1,0 +1,104 @@
+"""Corrects the membership that older versions of etcd have left in a database, before the member uses it.
+
+etcd up to 3.5 runs on the membership in its v2 store. It writes a copy to the database, but never reads that, and the
+copy can be wrong in every respect: 3.5.1 to 3.5.19 store no update or promotion, a restore with 3.4 keeps the old
+cluster's members and removed IDs, and 3.4 stores a change before its index.
+
+    the database has        its membership
+    ----------------------  --------------------------------------------------------------------------------------
+    no storage version      is replaced by that of the snapshot's v2 store and the WAL, as of the database's index
+    storage version 3.6+    is what etcd runs on; only members that Raft does not know are deleted
+
+In both cases, an ID that is still a member no longer counts as removed.
+
+If the WAL ends before the database's index, the first rule uses the entries that there are, and `apply.membership`
+repeats it when the rest has arrived. The second rule then does nothing, because the missing entries may add members.
+
+A correction is stored by the database's next commit. After a crash, the next start makes it again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.interfaces import Log, NullLog
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import hex_id, member_json
+from quorate.membership.v2store import Membership
+from quorate.raft.types import ENTRY_NORMAL, Entry, Snapshot
+from quorate.server.apply.shadow import Shadow
+from quorate.server.shared.raft_log import conf_change, conf_changes, has_padding, loaded
+from quorate.storage import schema
+from quorate.storage.backend import Backend
+
+_CALLER: Final = "server/apply/old_membership.py"
+
+
+def runs_on_v2store(backend: Backend, snapshot: Snapshot) -> bool:
+    """Return whether the snapshot and the WAL have the true membership. Before the first snapshot, the WAL has."""
+    return not backend.get(schema.META, schema.STORAGE_VERSION) and (snapshot.index == 0 or bool(snapshot.data))
+
+
+def correct_membership(
+    cluster: Cluster, backend: Backend, index: int, term: int, snapshot: Snapshot, entries: list[Entry], log: Log
+) -> None:
+    """Correct a cluster that was loaded from `backend`, whose last entry has `index` and `term` (0: unknown).
+
+    `entries` follow the snapshot. Raises CorruptError and OSError.
+    """
+    applied = [each for each in entries if each.index <= index]
+    if runs_on_v2store(backend, snapshot):
+        shadow = Shadow(NullLog(), snapshot, cluster, True)
+        for entry in applied:
+            if entry.type == ENTRY_NORMAL:
+                shadow.follow(loaded(entry))
+            else:
+                shadow.change(conf_change(entry))
+        take_shadow(cluster, backend, shadow, log)
+        return
+    known = [Entry(ENTRY_NORMAL, snapshot.term, snapshot.index, None), *applied]
+    if known[-1].index < index or (applied and term not in (0, known[-1].term)):
+        return
+    state = snapshot.conf_state
+    named = {*state.voters, *state.learners, *[change.node_id for change in conf_changes(entries)]}
+    if has_padding(known):  # a sole voter's start pads its WAL, and the lost entries may have added learners
+        named |= {member.id for member in cluster.member_list() if member.is_learner}
+    members = {member.id: member for member in cluster.member_list() if member.id in named}
+    if members:  # `etcdctl backup` removes all configuration changes from the WAL
+        _replace(cluster, backend, Membership(members, cluster.removed - members.keys(), cluster.version), log)
+
+
+def take_shadow(cluster: Cluster, backend: Backend, shadow: Shadow, log: Log) -> bool:
+    """Give the cluster and its database the shadow's membership. Return whether that has changed them."""
+    true = shadow.cluster
+    members = {member.id: member.clone() for member in true.member_list()}
+    for member in members.values():
+        stored = cluster.member(member.id)
+        if not member.name and stored is not None:  # the v2 store has no name until the member has published it
+            member.name = stored.name
+    return _replace(cluster, backend, Membership(members, true.removed, true.version or cluster.version), log)
+
+
+def _replace(cluster: Cluster, backend: Backend, new: Membership, log: Log) -> bool:
+    old = cluster.membership()
+    corrections = [
+        (hex_id(each), _describe(old, each), _describe(new, each))
+        for each in sorted({*old.members, *old.removed, *new.members, *new.removed})
+    ]
+    corrections = [each for each in corrections if each[1] != each[2]]
+    for member_id, before, after in corrections:
+        fields = {"member-id": member_id, "stored": before, "corrected": after}
+        log.warn(_CALLER, "corrected a member that an older etcd had stored in the database", **fields)
+    if old.version != new.version:
+        log.info(_CALLER, "took the cluster version from the v2 store", **{"cluster-version": str(new.version)})
+    elif not corrections:
+        return False
+    cluster.replace(new, backend)
+    return True
+
+
+def _describe(membership: Membership, member_id: int) -> str:
+    member = membership.members.get(member_id)
+    states = [] if member is None else [member_json(member).decode()]
+    states += ["removed"] if member_id in membership.removed else []
+    return " and ".join(states) or "unknown"
