@@ -158,6 +158,9 @@ CASES ?= 5000
 corruption: build .venv/.dev ## Start members on corrupt files: CASES=n, SEED=n
 	PYTHONPATH=src:. $(BIN)/python -m tests.e2e.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
 
+migrations: build .venv/.dev .venv/real-3.4 .venv/oracle $(addprefix $(CACHE)/etcd-,3.5.9 3.5.37 3.6.17) ## Give old etcd clusters a past, and migrate them: SEED=7 or SEEDS=1..10, MINUTES=n; needs Go
+	$(MODULE) tests.compat.pasts --seeds $(or $(SEEDS),$(SEED),1..10) $(if $(MINUTES),--minutes $(MINUTES))
+
 fuzz: build .venv/.dev ## Feed random inputs to every parser: MINUTES=n, SEED=n, TARGETS="wal_file ..."
 	$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(TARGETS)
 
