@@ -48,7 +48,7 @@ event (such as `plan`, `removed`, `added`, `settings` and `done`), `top` one per
 
 | Command | Fields |
 |---|---|
-| `doctor` | `members`, `checks`, `findings`, `limit_actions`, `unknown`, `backup_encrypted`, `features`, \
+| `doctor` | `members`, `checks`, `findings`, `notes`, `limit_actions`, `unknown`, `backup_encrypted`, `features`, \
 `automatic_restore`, and `versions` \
 (`member`, `version`). |
 | `clients` | `clients`, `connections`, `omitted` and `errors`. Each client also has totals since it connected. |

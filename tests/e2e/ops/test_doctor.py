@@ -387,10 +387,36 @@ def test_upgrade_advice_starts_with_the_latest_3_5_release() -> None:
     (found,) = run_checks(state)
     assert (found.check, found.advice.partition(",")[0]) == ("old-version", "Upgrade to the latest 3.5 release first")
     for member in state.members[1:]:
-        member.status.version = "3.5.26"
+        member.status.version = "3.5.32"
     state.members[0].status.version = "3.6.17"
     (found,) = run_checks(state)
     assert found.advice.startswith("Finish the upgrade. Bring all 3.5 members to the latest 3.5 release before")
+
+
+@pytest.mark.parametrize(
+    ("versions", "warned", "noted"),
+    [
+        ("3.5.31 3.5.31 3.5.9", "", "3.5.32"),
+        ("3.5.31 3.5.32 3.5.32", "", "3.5.32"),
+        ("3.6.10 3.6.10 3.6.0-rc.1", "", "3.6.11"),
+        ("3.5.31 3.5.37 3.7.4", "3.5.32", ""),
+        ("3.6.10 3.7.4 3.7.4", "3.6.11", ""),
+        ("3.5.31 3.6.10 3.6.10", "3.5.32", "3.6.11"),
+        ("3.5.32 3.6.11 3.7.4", "", ""),
+        ("3.7.0 3.7.4 3.7.4", "", ""),
+    ],
+)
+def test_old_patch_release_is_a_warning_only_beside_a_later_minor_version(versions, warned, noted) -> None:
+    state = healthy()
+    for member, version in zip(state.members, versions.split(), strict=True):
+        member.status.version = version
+    findings = [each for each in run_checks(state) if each.check == "old-version"]
+    assert [f"to {warned} or later" in each.advice for each in findings] == [True] * bool(warned)
+    notes = json.loads(as_json(state, []))["notes"]
+    assert [f"to {noted} or later" in each["advice"] for each in notes] == [True] * bool(noted)
+    shown = as_text(state, [])
+    assert ("note: old-version" in shown) == bool(noted)
+    assert shown.endswith("no problems found\n")
 
 
 def test_advice_for_a_lost_disk_depends_on_automatic_membership() -> None:

@@ -19,6 +19,7 @@ from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
 from quorate.ops.doctor.divergence import TWO_CLUSTERS, corrupt, divergence_check, histories_differ
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.growth import prefix_growth
+from quorate.ops.doctor.patch_releases import patch_release_warnings, release_of
 from quorate.ops.doctor.security import (
     authority_certificate,
     client_certificate,
@@ -362,19 +363,16 @@ def versions_differ(state: ClusterState) -> Found:
 
 
 def old_version(state: ClusterState) -> Found:
-    """Releases that can lose writes, and unmaintained versions."""
+    """Releases that can lose writes or diverge from newer members, and unmaintained versions."""
     losing = [each for each in state.answering() if each.status.version in thresholds.DATA_LOSS_RELEASES]
     if losing:
         text = f"{names_of(losing)} runs {losing[0].status.version}, which can skip writes after a crash"
         yield WARNING, text, "Upgrade to the latest 3.5 release first, one member at a time."
-    old = [
-        each
-        for each in state.answering()
-        if tuple(map(int, each.status.version.split(".")[:2])) < thresholds.OLDEST_MAINTAINED
-    ]
+    old = [each for each in state.answering() if release_of(each) < thresholds.OLDEST_MAINTAINED]
     if old:
         text = f"{names_of(old)} runs {old[0].status.version}, which is no longer maintained"
         yield WARNING, text, "Upgrade one minor version at a time."
+    yield from patch_release_warnings(state)
 
 
 def downgrade_open(state: ClusterState) -> Found:

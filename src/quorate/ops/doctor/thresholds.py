@@ -12,6 +12,7 @@ LAG_ENTRIES = 5000
 # Versions
 OLDEST_MAINTAINED = (3, 5)
 DATA_LOSS_RELEASES = ("3.5.0", "3.5.1", "3.5.2")
+REQUIRED_RELEASES = ((3, 5, 32), (3, 6, 11))  # by etcd's guides for the upgrades to 3.6 and to 3.7
 
 # Space
 QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95

@@ -30,6 +30,7 @@ from quorate.ops.doctor.backup import is_encrypted, list_archive, own_history
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.features import feature_lines, features, recent_restore
 from quorate.ops.doctor.limit_notes import limit_notes, recent_cases
+from quorate.ops.doctor.patch_releases import patch_release_notes
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
@@ -195,6 +196,9 @@ def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
         lines.append(f"note: the limit {paint(clean(note.limit), BOLD, sys.stdout)} has acted\n")
         lines += [_field("Case:", clean(text)) + "\n" for text in note.texts]
         lines += [_field("Remedy:", clean(note.remedy)) + "\n" if note.remedy else "", "\n"]
+    for old in patch_release_notes(state):
+        lines.append(f"note: {paint(old.check, BOLD, sys.stdout)}\n")
+        lines += [_field("Problem:", clean(old.text)) + "\n", _field("Fix:", old.advice) + "\n", "\n"]
     lines += [f"ignored: {each.check} ({each.severity}): {clean(each.text)}\n" for each in ignored]
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
     if any(refuses_clients(each) for _, each in states(state)):
@@ -219,6 +223,7 @@ def as_json(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     report["ignored"] = [asdict(each) for each in ignored]
     report["limit_actions"] = [asdict(each) for each in recent_cases(state)]
+    report["notes"] = [asdict(each) for each in patch_release_notes(state)]
     running = [{"member": name, "version": version} for name, version in versions(state)]
     serving = [{"member": name, "state": each} for name, each in states(state)]
     facts = {"versions": running, "states": serving, "backup_encrypted": is_encrypted(state)}

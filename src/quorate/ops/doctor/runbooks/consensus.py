@@ -427,11 +427,14 @@ RUNBOOKS = {
         "A member runs an unsafe or unmaintained version",
         meaning=f"""
             A member runs a version older than {".".join(map(str, limit.OLDEST_MAINTAINED))}, or one of
-            {", ".join(limit.DATA_LOSS_RELEASES)}. This is a warning.
+            {", ".join(limit.DATA_LOSS_RELEASES)}. Or it runs a patch release before
+            {" or ".join(".".join(map(str, each)) for each in limit.REQUIRED_RELEASES)}, beside Quorate or a later minor
+            version. This is a warning. Without such a newer member, an old patch release gets only a note.
         """,
         impact="""
-            The listed releases can skip committed writes after a crash, so members diverge silently. Unmaintained
-            versions get no security fixes.
+            The first 3.5 releases can skip committed writes after a crash, so members diverge silently. Old patch
+            releases accept some transactions and permission changes that newer members refuse, with the same result.
+            Unmaintained versions get no security fixes.
         """,
         confirm="""
             - Look at the VERSION column.
