@@ -68,6 +68,7 @@ def searches(seed: int = 1) -> Stages:
         "crash": [f"crash SEED={seed} STEPS=20 RUNS={run}" for run in ("members=1", "members=3", "chart")],
         "fuzz": [f"fuzz SEED={seed} MINUTES=2"],
         "corruption": [f"corruption SEED={seed} CASES=1000"],
+        "migrations": [f"migrations SEEDS={seed}..{seed + 23}"],
         "client": [f"client-churn SEED={seed} CHURN=20000", "client-faults KIND=quorate NAMES=quorate"],
         "soak": ["soak"],
     }

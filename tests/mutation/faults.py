@@ -22,6 +22,7 @@ from tests.mutation.fitness import FITNESS
 from tests.mutation.growth import GROWTH
 from tests.mutation.http_api import GATEWAY, HTTP
 from tests.mutation.leader_changes import LEADER_CHANGES
+from tests.mutation.old_data import OLD_DATA
 from tests.mutation.proxies import PROXIES
 from tests.mutation.tls import TLS
 from tests.mutation.volumes import VOLUMES
@@ -663,6 +664,7 @@ FAULTS: Final = (
     *DISK,
     *DISK_LOSS,
     *VOLUMES,
+    *OLD_DATA,
     *COMPARISON,
     *FITNESS,
     *GROWTH,

@@ -35,6 +35,8 @@ class CommandError(Exception):
 class Cluster:
     """A cluster of member processes, named m1, m2, ... in order of creation."""
 
+    member_class = Member
+
     def __init__(self, kinds: list[str], flags: list[str] | None = None) -> None:
         self.flags = flags or []
         self.members: list[Member] = []
@@ -46,7 +48,7 @@ class Cluster:
 
     def _make(self, kind: str) -> Member:
         self._count += 1
-        return Member(kind, flags=[*self.flags], name=f"m{self._count}")
+        return self.member_class(kind, flags=[*self.flags], name=f"m{self._count}")
 
     def initial_cluster(self) -> str:
         return ",".join(f"{member.name}={member.peer_url}" for member in self.members)

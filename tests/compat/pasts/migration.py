@@ -66,6 +66,7 @@ class Migration:
         self._old_flags = [each for each in cluster.flags if each != ENABLE_V2]
         self._probes = 0
         cluster.wait_healthy()
+        cluster.ask("KV/DeleteRange", pb.DeleteRangeRequest(key=PROBES, range_end=b"\0"))
         self._real = {cluster.own_id(each): each for each in cluster.members}
         self.expected = self._served(cluster.voters()[0])
         urls = {member_id: listed[1] for member_id, listed in self.expected.members.items()}

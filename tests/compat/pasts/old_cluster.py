@@ -5,16 +5,15 @@ from __future__ import annotations
 import time
 import urllib.request
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError
+from tests.support.cluster import NO_RECONFIG_CHECK, QUICK_RECONNECT, Cluster, CommandError
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, Member, close_all, run, upstream_release
 from tests.support.ports import free_port
-from tests.support.rpc import unary
+from tests.support.rpc import Client, unary
 from tests.support.waiting import until
 
 VERSIONS = ("3.4", "3.5", "3.5.9", "3.5.37", "3.6")  # "3.5" is 3.5.1
@@ -24,8 +23,30 @@ PASSWORD = "secret"
 _RETRIED = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAUTHENTICATED)
 
 
+def restore_flags(member: Member) -> list[str]:
+    """Return the flags with which a restore creates the member's data directory."""
+    flags = [f"--name={member.name}", f"--data-dir={member.data_dir}", f"--initial-cluster={member.initial_cluster}"]
+    return [*flags, f"--initial-advertise-peer-urls={member.peer_url}"]
+
+
+class _OldMember(Member):
+    def get(self, path: str, timeout: float = 20) -> bytes:
+        """On 3.4, replace /health by a read. It would leave a v2 request in the WAL, on which etcd 3.6 panics."""
+        if (self.kind, path) != ("3.4", self.health_path):
+            return super().get(path, timeout)
+        try:
+            with Client(self.endpoint, QUICK_RECONNECT) as client:
+                client.call("KV/Range", pb.RangeRequest(key=b"health"), timeout)
+        except grpc.RpcError as error:
+            if "learner" not in error.details() and "user name is empty" not in error.details():
+                return b""
+        return b'"health":"true"'
+
+
 class OldCluster(Cluster):
     """`members` and `learners` are what the operator has made, whatever the cluster lists."""
+
+    member_class = _OldMember
 
     def __init__(self, version: str, size: int, flags: list[str] | None = None) -> None:
         super().__init__([version] * size, [*FLAGS, *(flags or [])])
@@ -173,8 +194,7 @@ class OldCluster(Cluster):
             member.peer_port = port or member.peer_port
         for member in new:
             member.initial_cluster = self.initial_cluster()
-            flags = [f"--name={member.name}", f"--data-dir={member.data_dir}", f"--initial-cluster-token={token}"]
-            flags += [f"--initial-cluster={member.initial_cluster}", f"--initial-advertise-peer-urls={member.peer_url}"]
+            flags = [*restore_flags(member), f"--initial-cluster-token={token}"]
             self.old_tool("etcdctl" if tool == "3.4" else "etcdutl", "snapshot", "restore", path, *flags, version=tool)
         self.start()
 
@@ -213,7 +233,3 @@ class OldCluster(Cluster):
         for member in self.members:
             self.old_tool("etcdctl", "migrate", f"--data-dir={member.data_dir}", version="3.4")
         self.start()
-
-
-def has_snapshot(member: Member) -> bool:
-    return any(Path(member.data_dir, "member/snap").glob("*.snap"))

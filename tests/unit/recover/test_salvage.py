@@ -11,7 +11,9 @@ import pytest
 from quorate.cli.quorate.recover import text
 from quorate.errors import CorruptError
 from quorate.interfaces import NullLog
-from quorate.ops.offline.files import BackupError, Paths
+from quorate.mvcc.record import encode_key_value
+from quorate.mvcc.revision import revision_key
+from quorate.ops.offline.files import BackupError, Paths, change
 from quorate.ops.offline.recover import install, salvage
 from quorate.ops.offline.recover.install import Options, copy_path, recover, replay_in_place
 from quorate.ops.offline.recover.plan import DEFAULT_BUMP, Plan, make_plan
@@ -23,6 +25,7 @@ from quorate.raft.types import ConfState, Snapshot
 from quorate.server.boot.bootstrap import Bootstrap
 from quorate.server.boot.damage import is_damage
 from quorate.sim.disk import PowerCut, SimDisk
+from quorate.storage.schema import KEY
 from quorate.storage.snapfile import save, snap_db_name
 from quorate.storage.wal import WalOptions
 from quorate.storage.wal_record import WalSnapshot
@@ -85,6 +88,14 @@ def invalid_record(disk: SimDisk) -> None:
     disk.write(DB, disk.content(DB).replace(b"\n\x05key03", b"\xff\xffkey03"))
 
 
+def foreign_record(key: bytes, revision: int) -> Callable[[SimDisk], None]:
+    """Return a step that adds a record which no entry has written."""
+    record = encode_key_value(key, revision, revision, 1, b"", 0)
+    return lambda disk: change(
+        disk, DB, NullLog(), lambda tx: tx.create_bucket(KEY).put(revision_key(revision, 1), record)
+    )
+
+
 def old_received_database(disk: SimDisk) -> None:
     disk.write(f"d/member/snap/{snap_db_name(OLD)}", disk.content("old"))
 
@@ -126,6 +137,8 @@ CASES = {
     "entries up to a flipped one": ([old_database, flipped_entry(12)], 12, True),
     "entries up to a cut": ([old_database, cut_wal], 15, True),
     "WAL alone up to a flipped entry": ([zeroed_database, flipped_entry(12)], 12, True),
+    "key that only the database has": ([invalid_record, foreign_record(b"foreign", 2)], COUNT, True),
+    "revision that only the database has": ([foreign_record(b"key00", COUNT + 2)], COUNT, True),
     "received database": ([zeroed_database, zeroed_sector, old_received_database], COUNT, False),
 }
 
