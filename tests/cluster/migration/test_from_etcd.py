@@ -32,7 +32,10 @@ def test_migrate_and_roll_back(kind):
     plane.create({"imageRepository": "localhost/upstream", "imageTag": images.OLD_ETCD_TAG})
     with plane.api_load() as load:
         with load.measure("kubeadm: migrate from etcd 3.6", kind):
-            old_image = first.run(*commands("Migrate from etcd", KUBEADM)).split()[-1]
+            doctor, save = commands("Migrate from etcd", KUBEADM)
+            checked = first.run(f"{doctor.rstrip()} || [ $? = 1 ]\n{save}")  # a busy host can cause warnings
+            assert "versions: etcd 3.6.17" in checked
+            old_image = checked.split()[-1]
             plane.change_image(f"localhost/{kind}/etcd:{images.TAG}")
         assert load.missing() == set()
         if kind == "quorate":

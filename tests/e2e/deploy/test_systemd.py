@@ -131,7 +131,7 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
 def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
     """The members initially run Quorate, so the test first rolls back to upstream etcd and then migrates to Quorate."""
     etcd = upstream_release("3.6", "etcd")
-    _, _, replace, check, _ = commands("Migrate", "deploy/migrating.md")
+    replace, check, _ = commands("Migrate", "deploy/migrating.md")
     back = "".join(commands("Roll back", "deploy/rollback.md"))
     machines = list(site.machines.values())
     run_as_operator(machines[0], "".join(commands("Roll back to 3.6", "deploy/rollback.md")))

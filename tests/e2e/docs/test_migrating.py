@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
+CHECK = "Check first"
 PROGRESS = "See which members are migrated"
 PANIC = "etcd panics after a rollback"
 
@@ -26,9 +27,18 @@ def versions(lab):
     return {line.split(", ")[2][:3] for line in lab.run("etcdctl endpoint status").splitlines()}
 
 
+def check_first(lab):
+    """Return the output of each step."""
+    doctor, v2_keys, save = commands(CHECK, MIGRATING)
+    return [lab.doctor(doctor), lab.run_on_each(v2_keys)[0], lab.run(save)]
+
+
 def migrate(lab, *, check_samples):
-    before, save, replace, check, after = commands("Migrate", MIGRATING)
-    outputs = [lab.run(step) for step in (before, save, replace, check)]
+    for index, output in enumerate(check_first(lab)):
+        if check_samples:
+            assert_sample(output, CHECK, MIGRATING, index)
+    replace, check, after = commands("Migrate", MIGRATING)
+    outputs = [lab.run(step) for step in (replace, check)]
     assert healthy_count(outputs[-1]) == 3
     if check_samples:
         (doctor,) = commands(PROGRESS, MIGRATING)
@@ -78,6 +88,7 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release
 def test_cluster_migrates_from_etcd_3_4_to_quorate(unstarted):
     lab = unstarted
     start_upstream(lab, "3.4")
+    assert "warning: old-version" in check_first(lab)[0]
     replace, restart, check = commands("Migrate from 3.4", MIGRATING)
     lab.run_on_each(replace)
     lab.run_on_each(restart)
