@@ -13,7 +13,7 @@ OLD_DATA: Final = (
         "old-membership-trusted",
         "A member starts with the membership that etcd 3.5 has left in its database.",
         Suite(_MEMBERSHIP + "gets_the_membership"),
-        (Edit("server/apply/old_membership.py", "    if runs_on_v2store(backend, snapshot):", "    if False:"),),
+        (Edit("server/apply/old_membership.py", "cluster, runs_on_v2store(backend, snapshot))", "cluster, False)"),),
     ),
     Fault(
         "old-membership-of-the-leader",

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from random import Random
+from subprocess import TimeoutExpired
 
 from tests.compat.pasts.migration import Migration
 from tests.compat.pasts.past import Past
@@ -61,7 +62,7 @@ def run_seed(seed: int, deadline_s: float) -> str:
             for member in cluster.members:
                 member.check_errors()
             outcome = PASSED
-        except (AssertionError, CommandError, OSError, RuntimeError) as error:
+        except (AssertionError, CommandError, OSError, RuntimeError, StopIteration, TimeoutExpired) as error:
             details = f'; at "{steps[-1]}": {" ".join(str(error).split())[:200]}'
             if outcome == FAILED:
                 logs = tempfile.mkdtemp(prefix=f"quorate-failed-{seed}-")

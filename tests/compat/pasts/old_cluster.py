@@ -53,6 +53,7 @@ class OldCluster(Cluster):
         self.version = version
         self.learners: list[Member] = []
         self.has_auth = False
+        self._former_ports: list[int] = []
         self.first_peer_ports = [member.peer_port for member in self.members]
 
     def voters(self) -> list[Member]:
@@ -112,8 +113,11 @@ class OldCluster(Cluster):
 
     # -- Members
 
-    def add(self, is_learner: bool = False) -> Member:
+    def add(self, is_learner: bool = False, reuses_url: bool = False) -> Member:
+        """With `reuses_url`, the member gets the peer URL of a former member, if there is one."""
         member = self._make(self.version)
+        free = [port for port in self._former_ports if all(port != each.peer_port for each in self.members)]
+        member.peer_port = free[-1] if free and reuses_url else member.peer_port
         try:
             self.ask("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[member.peer_url], isLearner=is_learner))
         finally:
@@ -165,6 +169,7 @@ class OldCluster(Cluster):
         """Forget some members, and wait for the others."""
         self.members = [each for each in self.members if each not in gone]
         self.learners = [each for each in self.learners if each not in gone]
+        self._former_ports += [each.peer_port for each in gone]
         close_all(gone)
         self.wait_healthy()
 

@@ -105,9 +105,9 @@ class Past:
         if not cluster.learners:
             if len(cluster.members) >= MEMBERS_MAX:
                 return
-            is_learner = rng.random() < 0.6
-            self.note(f"add a {'learner' if is_learner else 'voter'}")
-            cluster.add(is_learner)
+            is_learner, reuses_url = rng.random() < 0.6, rng.random() < 0.5
+            self.note(f"add a {'learner' if is_learner else 'voter'}{', at a former URL if there is one' * reuses_url}")
+            cluster.add(is_learner, reuses_url)
             if not is_learner or (stays_learner and rng.random() < 0.5):
                 return
         (learner,) = cluster.learners
@@ -163,3 +163,5 @@ class Past:
         survivor = self.rng.choice(self.cluster.voters())
         self.note(f"--force-new-cluster on {survivor.name}")
         self.cluster.force_new_cluster(survivor)
+        for _ in range(self.rng.choice((0, 2))):
+            self._add(stays_learner=False)

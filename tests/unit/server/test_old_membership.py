@@ -9,12 +9,22 @@ from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.raft.codec import encode_conf_change
-from quorate.raft.types import ENTRY_CONF_CHANGE, MSG_APP, UPDATE_NODE, ConfChange, ConfState, Entry, Message
+from quorate.raft.types import (
+    ENTRY_CONF_CHANGE,
+    MSG_APP,
+    REMOVE_NODE,
+    UPDATE_NODE,
+    ConfChange,
+    ConfState,
+    Entry,
+    Message,
+)
 from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.raft_log import conf_changes
 from quorate.storage import schema
 from tests.support.data_directories import DB, PEER, SEGMENT, database, restore_to, used
 from tests.support.fakes.loop import SECOND
-from tests.support.node import Node, new_disk
+from tests.support.node import Node, log_of, new_disk
 from tests.unit.server.log_lines import Lines
 from tests.unit.server.old_data import LEADER, drop_storage_version, edit_database, receive, store_members, warnings
 from tests.unit.server.test_consistent_index import add_learner, change_members, raft_members
@@ -104,6 +114,25 @@ def test_database_with_storage_version_loses_only_the_members_that_raft_does_not
     assert corrected(lines) == sorted(map(hex_id, [own.id, FORMER.id]))
     assert FORMER.id not in node.components.node.raft.tracker.config.voters
     assert not node.server.applier.membership.removed
+
+
+def test_member_whose_removal_only_the_wal_has_is_deleted():
+    old, own, learner = with_a_past()
+    (gone,) = old.server.cluster.removed
+    edit_database(old.disk, store_members([own, learner, Member(gone, learner.peer_urls)]))
+    assert stored(Node(old.disk)) == old.server.cluster.membership()
+
+
+def test_last_voter_whose_removal_was_rejected_is_kept():
+    node = Node().start()
+    assert add_learner(node, "http://x:1") is None
+    removal = ConfChange(1, REMOVE_NODE, node.server.member_id)
+    node.components.node.propose_conf_change(removal)
+    node.put(b"k", b"")
+    node.stop()
+    assert removal.node_id in [change.node_id for change in conf_changes(log_of(node)) if change.type == REMOVE_NODE]
+    assert stored(Node(node.disk)) == node.server.cluster.membership()
+    assert node.server.member_id in node.server.cluster.members
 
 
 def test_member_that_was_added_in_entries_missing_from_the_wal_is_kept():

@@ -66,13 +66,7 @@ class RecordCheck:
             except ValueError as error:
                 self._note(self.malformed, f"revision {_shown(key)}: cannot unmarshal value: {error}")
             else:
-                name, create, _, version, _, lease = fields
-                fits = name not in self._histories and may_be_converted(
-                    main_of(key), sub_of(key), create, version, lease
-                )
-                self._converted = self._converted and fits
-                self._order(key)
-                self._record(key, value, fields, self._converted or (fits and main_of(key) <= self.compacted))
+                self._record(key, value, fields)
 
     def finish(self) -> None:
         """Add the number of problems that were not listed."""
@@ -97,12 +91,13 @@ class RecordCheck:
                 self._note(self.problems, text)
         self.revision, self._sub = main, sub
 
-    def _record(
-        self, key: bytes, value: bytes, fields: tuple[bytes, int, int, int, bytes, int], converted: bool
-    ) -> None:
+    def _record(self, key: bytes, value: bytes, fields: tuple[bytes, int, int, int, bytes, int]) -> None:
         main = main_of(key)
         name, create, mod, version, data, lease = fields
         before = self._histories.get(name)
+        looks_converted = before is None and may_be_converted(main, sub_of(key), create, version, lease)
+        self._converted = self._converted and looks_converted
+        self._order(key)
         if not value:
             if main > self.compacted:
                 self._note(self.problems, f"revision {_shown(key)}: the record is empty")
@@ -123,7 +118,8 @@ class RecordCheck:
             self._note(self.problems, f"revision {_shown(key)}: the record has the wrong mod_revision {mod}")
         elif value != encode_key_value(name, create, mod, version, data, lease):
             self._note(self.problems, f"revision {_shown(key)}: the record is not in etcd's encoding")
-        if not converted and not self._follows(main, create, version, before):
+        is_converted = self._converted or (looks_converted and main <= self.compacted)
+        if not is_converted and not self._follows(main, create, version, before):
             text = f"key {name!r} has version {version} (create_revision {create}), but {_previous(before)}"
             self._note(self.problems, f"revision {_shown(key)}: {text}")
         self._histories[name] = (create, version)

@@ -2,12 +2,13 @@
 
 etcd up to 3.5 runs on the membership in its v2 store. It writes a copy to the database, but never reads that, and the
 copy can be wrong in every respect: 3.5.1 to 3.5.19 store no update or promotion, a restore with 3.4 keeps the old
-cluster's members and removed IDs, and 3.4 stores a change before its index.
+cluster's members and removed IDs, `--force-new-cluster` can leave a removed member, and 3.4 stores a change before its
+index.
 
     the database has        its membership
     ----------------------  --------------------------------------------------------------------------------------
     no storage version      is replaced by that of the snapshot's v2 store and the WAL, as of the database's index
-    storage version 3.6+    is what etcd runs on; only members that Raft does not know are deleted
+    storage version 3.6+    is what etcd runs on; only members that Raft does not know, or has removed, are deleted
 
 In both cases, an ID that is still a member no longer counts as removed.
 
@@ -47,13 +48,13 @@ def correct_membership(
     `entries` follow the snapshot. Raises CorruptError and OSError.
     """
     applied = [each for each in entries if each.index <= index]
-    if runs_on_v2store(backend, snapshot):
-        shadow = Shadow(NullLog(), snapshot, cluster, True)
-        for entry in applied:
-            if entry.type == ENTRY_NORMAL:
-                shadow.follow(loaded(entry))
-            else:
-                shadow.change(conf_change(entry))
+    shadow = Shadow(NullLog(), snapshot, cluster, runs_on_v2store(backend, snapshot))
+    for entry in applied:
+        if entry.type != ENTRY_NORMAL:
+            shadow.change(conf_change(entry))
+        elif shadow.is_authoritative:
+            shadow.follow(loaded(entry))
+    if shadow.is_authoritative:
         take_shadow(cluster, backend, shadow, log)
         return
     known = [Entry(ENTRY_NORMAL, snapshot.term, snapshot.index, None), *applied]
@@ -63,9 +64,10 @@ def correct_membership(
     named = {*state.voters, *state.learners, *[change.node_id for change in conf_changes(entries)]}
     if has_padding(known):  # a sole voter's start pads its WAL, and the lost entries may have added learners
         named |= {member.id for member in cluster.member_list() if member.is_learner}
-    members = {member.id: member for member in cluster.member_list() if member.id in named}
+    gone = shadow.cluster.removed & cluster.members.keys()
+    members = {member.id: member for member in cluster.member_list() if member.id in named - gone}
     if members:  # `etcdctl backup` removes all configuration changes from the WAL
-        _replace(cluster, backend, Membership(members, cluster.removed - members.keys(), cluster.version), log)
+        _replace(cluster, backend, Membership(members, (cluster.removed | gone) - members.keys(), cluster.version), log)
 
 
 def take_shadow(cluster: Cluster, backend: Backend, shadow: Shadow, log: Log) -> bool:
