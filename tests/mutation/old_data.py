@@ -13,7 +13,7 @@ OLD_DATA: Final = (
         "old-membership-trusted",
         "A member starts with the membership that etcd 3.5 has left in its database.",
         Suite(_MEMBERSHIP + "gets_the_membership"),
-        (Edit("server/apply/old_membership.py", "cluster, runs_on_v2store(backend, snapshot))", "cluster, False)"),),
+        (Edit("server/apply/shadow.py", "not meta(schema.STORAGE_VERSION) and", "False and"),),
     ),
     Fault(
         "old-membership-of-the-leader",
@@ -29,7 +29,7 @@ OLD_DATA: Final = (
         "member-deleted-beyond-the-wal",
         "A member is deleted from the database, although an entry that the WAL lacks may have added it.",
         Suite(_MEMBERSHIP + "ahead_of_the_leaders"),
-        (Edit("server/apply/old_membership.py", "known[-1].index < index or ", ""),),
+        (Edit("server/apply/old_membership.py", "known[-1].index >= index and ", ""),),
     ),
     Fault(
         "padded-learner-deleted",
@@ -41,6 +41,6 @@ OLD_DATA: Final = (
         "unloaded-attributes",
         "Under a memory limit, a member's attributes are not taken from the entries that stay in the WAL.",
         Suite(_MEMBERSHIP + "memory_limit"),
-        (Edit("server/apply/old_membership.py", "shadow.follow(loaded(entry))", "shadow.follow(entry)"),),
+        (Edit("server/apply/shadow.py", "self.follow(loaded(entry))", "self.follow(entry)"),),
     ),
 )

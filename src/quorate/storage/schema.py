@@ -87,6 +87,14 @@ def encode_conf_state(state: ConfState) -> bytes:
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
+def decode_learners(value: bytes | None) -> list[int]:
+    """Return the learners of a stored configuration; none if it is absent or malformed, because etcd never reads it."""
+    try:
+        return [int(each) for each in json.loads(value or b"")["learners"]]
+    except (ValueError, KeyError, TypeError):
+        return []
+
+
 def member_key(member_id: int) -> bytes:
     """Return the key of a member."""
     return b"%x" % member_id

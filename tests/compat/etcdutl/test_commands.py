@@ -265,6 +265,8 @@ def test_check_v2store_detects_keys_written_through_v2_api(tmp_path: Path, data_
     """
     fine = quorate(tmp_path, "check", "v2store", f"--data-dir={data_dir_3_5}")
     assert (fine.code, fine.stdout) == (0, b"No custom content found in both v2store and WAL records.\n")
+    mistyped = quorate(tmp_path, "check", "v2store", f"--data-dir={data_dir_3_5}x")
+    assert (mistyped.code, "no such file or directory" in mistyped.errors) == (1, True)
     member = SingleMember("3.5", flags=["--enable-v2", "--snapshot-count=10"])
     found = []
     try:

@@ -8,5 +8,6 @@ A seed fixes the steps, but not the timing of the processes or the IDs of added 
 clusters by themselves. Such a seed is reported, and not judged.
 
 Not covered: TLS, power cuts, requests that old patch releases apply differently, a conversion of v2 keys beside
-existing v3 keys, and a learner that stays after etcd has refused its promotion.
+existing v3 keys, and a learner that stays after etcd has refused its promotion, which later versions of etcd accept
+when they replay it.
 """

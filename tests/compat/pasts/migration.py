@@ -160,7 +160,7 @@ class Migration:
                 member.flags = [*self._old_flags, ENABLE_V2, "--snapshot-count=1"]
                 member.start(wait=False)
             self.cluster.wait_healthy()
-            words = ("etcdctl", f"--endpoints={stopped[0].url}")
+            words = ("etcdctl", "--no-sync", f"--endpoints={stopped[0].url}")
             for key in self.cluster.old_tool(*words, "ls", api=2).split() if is_first else []:
                 self.cluster.old_tool(*words, "rm", "--recursive", key, api=2)
             for member in stopped:

@@ -51,11 +51,24 @@ def test_members_from_before_a_restore_with_etcdctl_3_4_do_not_return(version):
         Migration(cluster, []).finish()
 
 
-def test_updated_learner_stays_a_learner():
-    with closing(OldCluster("3.5", 1, SNAPSHOTS)) as cluster:
+@pytest.mark.parametrize("flags", [[], SNAPSHOTS], ids=["WAL alone", "snapshots"])
+def test_updated_learner_stays_a_learner_after_etcd_has_rejected_its_promotion(flags):
+    with closing(OldCluster("3.5", 1, flags)) as cluster:
         learner = cluster.start().add(is_learner=True)
         cluster.move(learner)
+        assert not cluster.promote(learner)
         Migration(cluster, []).finish()  # the voter also writes while the learner is down
+
+
+def test_addition_that_etcd_3_6_rejected_because_of_a_former_member_stays_rejected():
+    with closing(OldCluster("3.4", 1)) as cluster:
+        former_url = cluster.start().members[0].peer_url
+        cluster.restore("3.4", [0])
+        for version in ("3.5", "3.6"):
+            cluster.upgrade(version)
+        with pytest.raises(CommandError, match="Peer URLs already exists"):
+            cluster.ask("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[former_url]))
+        Migration(cluster, []).finish()
 
 
 def test_snapshot_of_a_quorate_member_in_a_3_5_cluster_restores():

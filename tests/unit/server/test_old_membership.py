@@ -8,6 +8,7 @@ from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json
 from quorate.membership.v2store import Membership, encode_v2store
+from quorate.ops.offline.recover.survivor import inspect
 from quorate.raft.codec import encode_conf_change
 from quorate.raft.types import (
     ENTRY_CONF_CHANGE,
@@ -61,7 +62,10 @@ def test_database_without_storage_version_gets_the_membership_of_the_v2_store_an
     old, own, learner = with_a_past(snapshot_count)
     true = old.server.cluster.membership()
     stale = Member(own.id, ["http://before-update:1"], "old name")
-    edit_database(old.disk, drop_storage_version, store_members([stale, FORMER], removed=[own.id]))
+    promoted, (gone,) = Member(learner.id, learner.peer_urls), true.removed
+    wrong = store_members([stale, promoted, Member(gone, ["http://gone:1"]), FORMER], removed=[own.id])
+    edit_database(old.disk, drop_storage_version, wrong)
+    assert inspect(old.disk, "host", "d").members == old.server.cluster.member_list()  # what `recover` shows
     lines = Lines()
     node = Node(old.disk, log=lines)
     assert node.server.cluster.membership() == true  # before any entry is applied
@@ -83,7 +87,7 @@ def test_attributes_are_taken_from_entries_that_a_memory_limit_leaves_in_the_wal
     node.start().loop.advance(SECOND)
     true = node.server.cluster.membership()
     node.stop()
-    edit_database(node.disk, drop_storage_version, store_members([own, learner]))
+    edit_database(node.disk, drop_storage_version, store_members([own, learner], true.removed))
     limited = Node(node.disk, ServerConfig(memory_bytes=16 << 20))
     assert limited.components.raft_storage.unloaded_index == limited.server.applier.consistent_index
     assert limited.server.cluster.membership() == true
@@ -184,9 +188,10 @@ def test_database_that_is_ahead_of_the_leaders_snapshot_is_completed_by_the_entr
     content, index = leader_state(*edits)
     data = encode_v2store(Membership({own.id: own, LEADER: leader}, set(), None))
     receive(node, content, data, index - 1, ConfState([own.id, LEADER]))
-    assert (FORMER.id in node.server.cluster.members) == (version == "3.6")
+    assert FORMER.id in node.server.cluster.members  # the missing entry may add it
     update = ConfChange(1, UPDATE_NODE, LEADER, member_json(Member(LEADER, ["http://moved:1"])))
     entries = [Entry(ENTRY_CONF_CHANGE, 50, index, encode_conf_change(update))]
     node.server.raft.step(Message(MSG_APP, own.id, LEADER, 50, 50, index - 1, entries, index))
     node.loop.run_until(lambda: node.server.applier.applied_index == index)
     assert stored(node).members[LEADER].peer_urls == ["http://moved:1" if version == "3.5" else "http://leader:1"]
+    assert (FORMER.id in stored(node).members) == (version == "3.6")

@@ -24,7 +24,7 @@ _OWN: Final = re.compile(r"/0/members/[0-9a-fA-F]{1,16}/attributes|/0/version")
 
 def check_v2_content(disk: Disk, paths: Paths, log: Log) -> None:
     """Raise BackupError if there is custom v2 content. Also raises CorruptError, OSError."""
-    if not disk.exists(paths.wal) or not any(name.endswith(".wal") for name in disk.list_dir(paths.wal)):
+    if not any(name.endswith(".wal") for name in disk.list_dir(paths.wal)):
         return
     snapshot = newest_snap(disk, paths, log)
     start = WalSnapshot()

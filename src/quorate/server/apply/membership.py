@@ -10,13 +10,14 @@ Source: etcd server/etcdserver/server.go (applyConfChange).
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, cast
 
 from quorate.errors import MEMBER_NOT_FOUND, CorruptError, RpcError
 from quorate.membership.version import Downgrade
 from quorate.proto import membership_pb2
 from quorate.raft.types import REMOVE_NODE, UPDATE_NODE, ConfChange, ConfState, Entry, Snapshot
-from quorate.server.apply.old_membership import runs_on_v2store, take_shadow
+from quorate.server.apply.old_membership import take_shadow
 from quorate.server.apply.shadow import Shadow, version_of
 from quorate.server.apply.v2_entries import as_v3, writes_v2_key
 from quorate.server.audit.recorder import Recorder
@@ -55,7 +56,7 @@ class MembershipApplier:
             self._shadow = None
             self.note_removal()
             return
-        self._shadow = Shadow(self._log, snapshot, self._cluster, runs_on_v2store(self._backend, snapshot))
+        self._shadow = Shadow(self._log, snapshot, self._cluster, partial(self._backend.get, schema.META))
         if self._shadow.v2_keys:
             self._warn_of_v2("a Raft snapshot")
 

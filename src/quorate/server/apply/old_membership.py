@@ -12,14 +12,15 @@ index.
 
 In both cases, an ID that is still a member no longer counts as removed.
 
-If the WAL ends before the database's index, the first rule uses the entries that there are, and `apply.membership`
-repeats it when the rest has arrived. The second rule then does nothing, because the missing entries may add members.
+If the WAL ends before the database's index, the missing entries may add members. The first rule then keeps the IDs that
+only the database has, and `apply.membership` completes it when the rest has arrived. The second rule does nothing.
 
 A correction is stored by the database's next commit. After a crash, the next start makes it again.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from quorate.interfaces import Log, NullLog
@@ -28,16 +29,11 @@ from quorate.membership.member import hex_id, member_json
 from quorate.membership.v2store import Membership
 from quorate.raft.types import ENTRY_NORMAL, Entry, Snapshot
 from quorate.server.apply.shadow import Shadow
-from quorate.server.shared.raft_log import conf_change, conf_changes, has_padding, loaded
+from quorate.server.shared.raft_log import conf_changes, has_padding
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 
 _CALLER: Final = "server/apply/old_membership.py"
-
-
-def runs_on_v2store(backend: Backend, snapshot: Snapshot) -> bool:
-    """Return whether the snapshot and the WAL have the true membership. Before the first snapshot, the WAL has."""
-    return not backend.get(schema.META, schema.STORAGE_VERSION) and (snapshot.index == 0 or bool(snapshot.data))
 
 
 def correct_membership(
@@ -48,17 +44,13 @@ def correct_membership(
     `entries` follow the snapshot. Raises CorruptError and OSError.
     """
     applied = [each for each in entries if each.index <= index]
-    shadow = Shadow(NullLog(), snapshot, cluster, runs_on_v2store(backend, snapshot))
-    for entry in applied:
-        if entry.type != ENTRY_NORMAL:
-            shadow.change(conf_change(entry))
-        elif shadow.is_authoritative:
-            shadow.follow(loaded(entry))
-    if shadow.is_authoritative:
-        take_shadow(cluster, backend, shadow, log)
-        return
+    shadow = Shadow(NullLog(), snapshot, cluster, partial(backend.get, schema.META))
+    shadow.replay(applied)
     known = [Entry(ENTRY_NORMAL, snapshot.term, snapshot.index, None), *applied]
-    if known[-1].index < index or (applied and term not in (0, known[-1].term)):
+    is_complete = known[-1].index >= index and (not applied or term in (0, known[-1].term))
+    if shadow.is_authoritative:
+        take_shadow(cluster, backend, shadow, log, is_complete)
+    if shadow.is_authoritative or not is_complete:
         return
     state = snapshot.conf_state
     named = {*state.voters, *state.learners, *[change.node_id for change in conf_changes(entries)]}
@@ -70,15 +62,13 @@ def correct_membership(
         _replace(cluster, backend, Membership(members, (cluster.removed | gone) - members.keys(), cluster.version), log)
 
 
-def take_shadow(cluster: Cluster, backend: Backend, shadow: Shadow, log: Log) -> bool:
+def take_shadow(cluster: Cluster, backend: Backend, shadow: Shadow, log: Log, is_complete: bool = True) -> bool:
     """Give the cluster and its database the shadow's membership. Return whether that has changed them."""
-    true = shadow.cluster
-    members = {member.id: member.clone() for member in true.member_list()}
-    for member in members.values():
-        stored = cluster.member(member.id)
-        if not member.name and stored is not None:  # the v2 store has no name until the member has published it
-            member.name = stored.name
-    return _replace(cluster, backend, Membership(members, true.removed, true.version or cluster.version), log)
+    true = shadow.membership()
+    if not is_complete:
+        true.members |= {each.id: each for each in cluster.member_list() if not shadow.cluster.has_seen(each.id)}
+        true.removed |= cluster.removed - true.members.keys()
+    return _replace(cluster, backend, true, log)
 
 
 def _replace(cluster: Cluster, backend: Backend, new: Membership, log: Log) -> bool:

@@ -1,11 +1,12 @@
 """The membership as of each entry that a database already contains, from a snapshot's v2 store and the later entries.
 
 Raft must apply such a configuration change again, unless it was rejected the first time. The shadow decides that. For a
-database without a storage version it is also the true membership; see `old_membership`.
+database without a storage version it is also authoritative; see `old_membership`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import CorruptError
@@ -15,46 +16,70 @@ from quorate.membership.member import Member
 from quorate.membership.v2store import Membership, decode_v2store
 from quorate.membership.version import Version, parse_version
 from quorate.proto import membership_pb2
-from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, ENTRY_NORMAL, NO_LIMIT, ConfChange, Entry, Snapshot
+from quorate.raft.types import (
+    ADD_LEARNER_NODE,
+    ADD_NODE,
+    ENTRY_NORMAL,
+    NO_LIMIT,
+    UPDATE_NODE,
+    ConfChange,
+    Entry,
+    Snapshot,
+)
 from quorate.server.apply.v2_entries import as_v3
 from quorate.server.shared.entry import parse_entry
+from quorate.server.shared.raft_log import conf_change, loaded
+from quorate.storage import schema
 
 # An entry is parsed only if it has one of these: the method of a v2 write, or the tag of a v3 request for the
 # membership (CLUSTER_VERSION_SET or CLUSTER_MEMBER_ATTR_SET).
 _MARKS: Final = (b"\x12\x03PUT", b"\x12\x04POST", b"\xa2\x51", b"\xaa\x51")
 
+ReadMeta = Callable[[bytes], bytes | None]
+"""Returns the value of a key in a database's bucket `meta`."""
+
 
 class Shadow:
     """`cluster` is the membership as of the last entry that was passed in."""
 
-    def __init__(self, log: Log, snapshot: Snapshot, stored: Cluster, is_authoritative: bool) -> None:
+    def __init__(self, log: Log, snapshot: Snapshot, stored: Cluster, meta: ReadMeta) -> None:
         """`stored` is the database's membership. Raises CorruptError if the snapshot's data is invalid."""
         start = stored_membership(snapshot)
         self.v2_keys = start.user_keys
         self.cluster = Cluster.from_membership(log, _at_index(start, snapshot), NO_LIMIT)
         self.cluster.set_id(stored.local_id, stored.cluster_id)
-        self.is_authoritative = is_authoritative
+        self.is_authoritative = not meta(schema.STORAGE_VERSION) and (snapshot.index == 0 or bool(snapshot.data))
         self._stored = stored
+        # A database without a term may lack voters, which etcd 3.4 stored elsewhere.
+        self._additions = [ADD_NODE, ADD_LEARNER_NODE] if meta(schema.TERM) else [ADD_LEARNER_NODE]
+        self._last_learners = schema.decode_learners(meta(schema.CONF_STATE))
+        listed_voters = {each.id for each in start.members.values() if not each.is_learner}
+        self._updated = listed_voters & set(snapshot.conf_state.learners)
 
     def change(self, change: ConfChange) -> bool:
         """Apply a configuration change. Return False if it was rejected the first time. Raises CorruptError."""
         kind, node_id, context = change.type, change.node_id, change.context or b""
         if node_id == 0 or self.cluster.validate(kind, node_id, context) is not None:
             return False
-        if self._may_miss_rejection(kind) and not self._stored.has_seen(node_id):
+        # The shadow may not show the reason: a peer URL that was taken, or the limit on learners at that time.
+        if kind in self._additions and not self._stored.has_seen(node_id):
             return False
+        # Before 3.5.31, etcd takes an updated learner for a voter, and rejects its promotion. Only the Raft
+        # configuration that the database has recorded shows whether that happened.
+        if kind == ADD_NODE and node_id in self._updated and node_id in self._last_learners:
+            return False
+        if kind == UPDATE_NODE:
+            self._updated.add(node_id)
         self.cluster.apply(kind, node_id, context)
         return True
 
-    def _may_miss_rejection(self, kind: int) -> bool:
-        """Return whether only the database shows that a change of this kind was accepted.
-
-        The limit on learners may have changed since. And from 3.6 on, a snapshot's data may be ahead of its index, so
-        that a peer URL looks free. An older database can lack members, so it is asked only if nothing else can tell.
-        """
-        if not self.is_authoritative:
-            return kind in (ADD_NODE, ADD_LEARNER_NODE)
-        return kind == ADD_LEARNER_NODE and len(self.cluster.voters()) < len(self.cluster.members)
+    def replay(self, entries: list[Entry]) -> None:
+        """Pass in entries that the database contains. Raises CorruptError and OSError."""
+        for entry in entries:
+            if entry.type != ENTRY_NORMAL:
+                self.change(conf_change(entry))
+            elif self.is_authoritative:
+                self.follow(loaded(entry))
 
     def follow(self, entry: Entry) -> object:
         """Take a member's attributes or the cluster version from an entry. Return its request, if it was parsed."""
@@ -70,6 +95,15 @@ class Shadow:
                 member.name = request.member_attributes.name
                 member.client_urls = list(request.member_attributes.client_urls)
         return request
+
+    def membership(self) -> Membership:
+        """Return a copy of the membership. The database adds what a restore leaves out of the v2 store."""
+        members = {member.id: member.clone() for member in self.cluster.member_list()}
+        for member in members.values():
+            stored = self._stored.member(member.id)
+            if not member.name and stored is not None:
+                member.name = stored.name
+        return Membership(members, set(self.cluster.removed), self.cluster.version or self._stored.version)
 
 
 def version_of(request: membership_pb2.ClusterVersionSetRequest, index: int) -> Version:

@@ -45,10 +45,12 @@ def refuse_v2_keys(disk: Disk, config: ServerConfig, keys: list[str]) -> None:
     raise V2KeysError(
         f"detected disallowed custom content in v2store for stage --v2-deprecation=write-only: {named}. Quorate has no "
         "v2 API, and would drop these keys. The data directory is unchanged. To remove them, start the old etcd with "
-        "--enable-v2 --snapshot-count=1, copy what you need to v3, and run `ETCDCTL_API=2 etcdctl rm --recursive KEY` "
-        "for each key (for users and roles: `auth disable`, `user remove` and `role remove`). Restart the old etcd "
-        "once more with these flags, and then migrate without them. To drop the keys instead, start Quorate with "
-        "--v2-deprecation=write-only-skip-check, and remove that flag before a rollback"
+        "--enable-v2 --snapshot-count=1, copy what you need to v3, and run its `ETCDCTL_API=2 etcdctl --no-sync "
+        "--endpoints=URL rm --recursive KEY` for each key (for users and roles: `auth disable`, `user remove` and "
+        "`role remove`). Restart the old etcd once more with these flags, and then migrate without them. etcd 3.4 "
+        "cannot start beside Quorate, so roll back the other members first. To drop the keys instead, start Quorate "
+        "with --v2-deprecation=write-only-skip-check, or that setting in its --config-file, and remove it before a "
+        "rollback"
     )
 
 

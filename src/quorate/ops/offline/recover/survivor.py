@@ -5,22 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK_SHARED, LOCK_OFD, Disk, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id
 from quorate.membership.v2store import Membership
-from quorate.ops.offline.files import BackupError, Paths, reading
+from quorate.ops.offline.contents import read_snap
+from quorate.ops.offline.files import BackupError, Paths, meta_value, reading
 from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
 from quorate.raft.codec import decode_conf_change
-from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState
+from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState, Snapshot
+from quorate.server.apply.shadow import Shadow
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, read_metadata, read_wal
 from quorate.server.history.quarantine import NEW, Quarantine
-from quorate.storage.snapfile import snap_db_name
+from quorate.storage.snapfile import snap_db_name, snap_name
 from quorate.storage.wal import has_segments
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import METADATA, WalSnapshot
@@ -160,12 +163,27 @@ def _inspect(disk: Disk, host: str, paths: Paths) -> Survivor:
     check_commit(contents, start.index, paths.wal)
     if paths.wal_dir:
         _check_wal_dir(disk, paths, stored.membership, ids_until(stored.index, snapshots, contents.entries))
+    stored = replace(stored, membership=_true_membership(disk, paths, db_path, stored, start, contents.entries))
     found = _survivor(disk, host, paths, db_path, stored, start, contents)
     last = contents.entries[-1].index if contents.entries else start.index
     if last < stored.index and found.voters == {found.member_id}:  # a sole voter applies only what its WAL has
         text = f"the WAL ends at index {last}, but the database ({db_path}) has applied entries up to {stored.index}"
         raise CorruptError(paths.wal, -1, text)
     return replace(found, damage=damage)
+
+
+def _true_membership(
+    disk: Disk, paths: Paths, db_path: str, stored: StoredState, start: WalSnapshot, entries: list[Entry]
+) -> Membership:
+    """Return the membership as of a database's index. etcd up to 3.5 may have stored a wrong one in the database."""
+    with suppress(CorruptError, ValueError, FileNotFoundError), reading(disk, db_path, NullLog(), False) as (_, tx):
+        snapshot = read_snap(disk, f"{paths.snap}/{snap_name(start.term, start.index)}") if start.index else Snapshot()
+        cluster = Cluster.from_membership(NullLog(), stored.membership)
+        shadow = Shadow(NullLog(), snapshot, cluster, partial(meta_value, tx))
+        if shadow.is_authoritative and (entries[-1].index if entries else start.index) >= stored.index:
+            shadow.replay([each for each in entries if each.index <= stored.index])
+            return shadow.membership()
+    return stored.membership
 
 
 def _inspect_damaged(disk: Disk, host: str, paths: Paths, diagnosis: str, peer_urls: list[str]) -> Survivor:
