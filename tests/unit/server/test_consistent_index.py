@@ -12,7 +12,7 @@ import pytest
 from quorate import errors
 from quorate.auth.store import NOBODY
 from quorate.base.start_error import StartError
-from quorate.errors import CorruptError, RpcError
+from quorate.errors import CorruptError
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, member_json
@@ -49,6 +49,7 @@ from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Answer, Node, log_of, new_disk
+from tests.unit.server.member_changes import add_learner, change_members, raft_members
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -264,24 +265,6 @@ def test_no_snapshot_is_taken_while_the_database_is_ahead_of_the_applied_index()
     assert node.components.raft_storage.snapshot().index == entries[-1].index
 
 
-def change_members(node: Node) -> tuple[int, int]:
-    """Add a learner, remove it, and add another one at the same URL."""
-    ids = []
-    for _ in range(2):
-        found: list[object] = []
-        node.server.members.add(["http://x:1"], True, lambda member, error, found=found: found.extend([member, error]))
-        node.loop.run_until(lambda found=found: bool(found))
-        assert found[1] is None
-        ids.append(found[0].id)  # type: ignore[attr-defined]
-        if len(ids) == 1:
-            node.loop.advance(SECOND)
-            outcomes: list[object] = []
-            node.server.members.remove(ids[0], outcomes.append)
-            node.loop.run_until(lambda outcomes=outcomes: bool(outcomes))
-            assert outcomes == [None]
-    return ids[0], ids[1]
-
-
 def follower_of(leader: Node) -> Node:
     """Return a follower whose database is ahead of its snapshot index.
 
@@ -371,19 +354,6 @@ def test_rejected_member_add_stays_rejected_on_replay_after_its_url_became_free(
     leader.loop.run_until(lambda: bool(outcomes))
     assert outcomes == [None]
     assert raft_members(follower_of(leader)) == ([leader.server.member_id], [])
-
-
-def raft_members(node: Node) -> tuple[list[int], list[int]]:
-    """Return the IDs of the voters and of the learners in the member's Raft configuration."""
-    state = node.server.applier.membership.conf_state
-    return state.voters, state.learners
-
-
-def add_learner(node: Node, url: str) -> RpcError | None:
-    outcomes: list[RpcError | None] = []
-    node.server.members.add([url], True, lambda _, error: outcomes.append(error))
-    node.loop.run_until(lambda: bool(outcomes))
-    return outcomes[0]
 
 
 @pytest.mark.parametrize("limit", [0, 1, 9])

@@ -27,8 +27,8 @@ from tests.support.data_directories import DB, PEER, SEGMENT, database, restore_
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node, log_of, new_disk
 from tests.unit.server.log_lines import Lines
+from tests.unit.server.member_changes import add_learner, change_members, raft_members
 from tests.unit.server.old_data import LEADER, drop_storage_version, edit_database, receive, store_members, warnings
-from tests.unit.server.test_consistent_index import add_learner, change_members, raft_members
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
