@@ -88,6 +88,10 @@ def invalid_record(disk: SimDisk) -> None:
     disk.write(DB, disk.content(DB).replace(b"\n\x05key03", b"\xff\xffkey03"))
 
 
+def flipped_key(disk: SimDisk) -> None:
+    disk.write(DB, disk.content(DB).replace(b"\n\x05key13", b"\n\x05kex13"))
+
+
 def foreign_record(key: bytes, revision: int) -> Callable[[SimDisk], None]:
     """Return a step that adds a record which no entry has written."""
     record = encode_key_value(key, revision, revision, 1, b"", 0)
@@ -137,6 +141,7 @@ CASES = {
     "entries up to a flipped one": ([old_database, flipped_entry(12)], 12, True),
     "entries up to a cut": ([old_database, cut_wal], 15, True),
     "WAL alone up to a flipped entry": ([zeroed_database, flipped_entry(12)], 12, True),
+    "flipped key": ([invalid_record, flipped_key], COUNT, False),
     "key that only the database has": ([invalid_record, foreign_record(b"foreign", 2)], COUNT, True),
     "revision that only the database has": ([foreign_record(b"key00", COUNT + 2)], COUNT, True),
     "received database": ([zeroed_database, zeroed_sector, old_received_database], COUNT, False),

@@ -6,11 +6,12 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, hex_id, member_json
+from quorate.membership.member import Member, hex_id, member_json, promote_json
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.recover.survivor import inspect
 from quorate.raft.codec import encode_conf_change
 from quorate.raft.types import (
+    ADD_NODE,
     ENTRY_CONF_CHANGE,
     MSG_APP,
     REMOVE_NODE,
@@ -125,6 +126,37 @@ def test_member_whose_removal_only_the_wal_has_is_deleted():
     (gone,) = old.server.cluster.removed
     edit_database(old.disk, store_members([own, learner, Member(gone, learner.peer_urls)]))
     assert stored(Node(old.disk)) == old.server.cluster.membership()
+
+
+def test_former_member_is_deleted_although_a_rejected_removal_names_it():
+    node = Node().start()
+    node.components.node.propose_conf_change(ConfChange(1, REMOVE_NODE, FORMER.id))
+    node.put(b"k", b"")
+    node.stop()
+    assert FORMER.id in [change.node_id for change in conf_changes(log_of(node))]
+    edit_database(node.disk, store_members([*node.server.cluster.member_list(), FORMER]))
+    assert stored(Node(node.disk)) == node.server.cluster.membership()
+
+
+@pytest.mark.parametrize("version", ["3.5", "3.7"])
+def test_recorded_raft_configuration_rejects_the_promotion_of_an_updated_learner_only_below_3_6(version):
+    node = Node().start()
+    assert add_learner(node, "http://x:1") is None
+    own_id, (learner_id,) = node.server.member_id, raft_members(node)[1]
+    before = schema.encode_conf_state(node.server.applier.membership.conf_state)
+    moved = member_json(Member(learner_id, ["http://x:2"]))
+    for kind, context in ((UPDATE_NODE, moved), (ADD_NODE, promote_json(learner_id))):
+        node.components.node.propose_conf_change(ConfChange(1, kind, learner_id, context))
+        node.server.raft.run()
+        node.loop.advance(SECOND // 2)
+    assert raft_members(node) == (sorted([own_id, learner_id]), [])
+    node.disk.kill()
+    edits = [drop_storage_version] * (version == "3.5")
+    edit_database(node.disk, lambda tx: tx.create_bucket(schema.META).put(schema.CONF_STATE, before), *edits)
+    again = Node(node.disk)
+    again.server.applier.apply(log_of(again))
+    learners = [each.id for each in again.server.cluster.member_list() if each.is_learner]
+    assert raft_members(again)[1] == learners == [learner_id] * (version == "3.5")
 
 
 def test_last_voter_whose_removal_was_rejected_is_kept():

@@ -65,8 +65,7 @@ def test_member_restarts_on_a_leaders_snapshot_with_v2_keys_before_it_has_publis
     index = Node(ahead).server.applier.consistent_index
     lines = Lines()
     node = Node(log=lines)
-    node.server.members.publish = lambda: None
-    node.assembly.run(node.server)
+    node.server.raft.run()  # without the rest of the start, which would publish
     data = with_v2_keys(node.server.cluster.snapshot_data(), "app")
     receive(node, database(ahead, DB), data, index, ConfState([node.server.member_id, LEADER]))
     assert len(warnings(lines, "ignoring v2 keys")) == 1

@@ -27,7 +27,7 @@ from quorate.interfaces import Log, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import hex_id, member_json
 from quorate.membership.v2store import Membership
-from quorate.raft.types import ENTRY_NORMAL, Entry, Snapshot
+from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, ENTRY_NORMAL, Entry, Snapshot
 from quorate.server.apply.shadow import Shadow
 from quorate.server.shared.raft_log import conf_changes, has_padding
 from quorate.storage import schema
@@ -53,7 +53,8 @@ def correct_membership(
     if shadow.is_authoritative or not is_complete:
         return
     state = snapshot.conf_state
-    named = {*state.voters, *state.learners, *[change.node_id for change in conf_changes(entries)]}
+    added = [change.node_id for change in conf_changes(entries) if change.type in (ADD_NODE, ADD_LEARNER_NODE)]
+    named = {*state.voters, *state.learners, *added}
     if has_padding(known):  # a sole voter's start pads its WAL, and the lost entries may have added learners
         named |= {member.id for member in cluster.member_list() if member.is_learner}
     gone = shadow.cluster.removed & cluster.members.keys()

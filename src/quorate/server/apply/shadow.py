@@ -52,7 +52,9 @@ class Shadow:
         self._stored = stored
         # A database without a term may lack voters, which etcd 3.4 stored elsewhere.
         self._additions = [ADD_NODE, ADD_LEARNER_NODE] if meta(schema.TERM) else [ADD_LEARNER_NODE]
-        self._last_learners = schema.decode_learners(meta(schema.CONF_STATE))
+        self._last_learners = set(schema.decode_learners(meta(schema.CONF_STATE)))
+        if not self.is_authoritative:  # a voter of the database stays one
+            self._last_learners -= {each.id for each in stored.voters()}
         listed_voters = {each.id for each in start.members.values() if not each.is_learner}
         self._updated = listed_voters & set(snapshot.conf_state.learners)
 

@@ -26,31 +26,36 @@ def database_only(disk: Disk, db_path: str, entries: list[Entry]) -> str:
     parsed = [kinds.parse_entry(each.data or b"", each.index) for each in entries if each.type == ENTRY_NORMAL]
     if any(writes_v2_key(each.request) for each in parsed):
         return "The WAL has writes of the v2 API. Keys that `etcdctl migrate` converted from them cannot be recovered."
-    written = {key for each in parsed for key in _put_keys(each.request)}
+    puts = [put for each in parsed for put in _puts(each.request)]
+    keys, values = {put.key for put in puts}, {put.value for put in puts}
     highest = 1 + sum(each.kind in (kinds.PUT, kinds.TXN, kinds.DELETE_RANGE, kinds.LEASE_REVOKE) for each in parsed)
-    if any(revision > highest or key not in written for revision, key in _readable_puts(disk, db_path)):
-        return "The database has keys or revisions that no entry of the WAL has written, and they cannot be recovered."
+    unknown = 0
+    for revision, key, value in _readable_puts(disk, db_path):
+        unknown += key not in keys
+        # A single unknown key with a known value is the damage itself, such as a flipped bit.
+        if revision > highest or unknown > 1 or (key not in keys and value not in values):
+            return "The database has keys or revisions that the WAL has not written, and they cannot be recovered."
     return ""
 
 
-def _put_keys(request: object) -> Iterator[bytes]:
+def _puts(request: object) -> Iterator[PutRequest]:
     pending = [request]
     while pending:
         one = pending.pop()
         if isinstance(one, PutRequest):
-            yield one.key
+            yield one
         elif isinstance(one, TxnRequest):
             for op in (*one.success, *one.failure):
                 pending += [getattr(op, name) for name in ("request_put", "request_txn") if op.HasField(name)]
 
 
-def _readable_puts(disk: Disk, db_path: str) -> Iterator[tuple[int, bytes]]:
-    """Yield the revision and key of each put that agrees with its own revision, up to the first unreadable page."""
+def _readable_puts(disk: Disk, db_path: str) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the revision, key and value of each consistent put, up to the first unreadable page."""
     with suppress(CorruptError, FileNotFoundError), reading(disk, db_path, NullLog(), wait=False) as (_, tx):
         for scan in leaves(tx.bucket(schema.KEY)):
-            for revision, value in zip(scan.keys, scan.values, strict=True):
+            for revision, record in zip(scan.keys, scan.values, strict=True):
                 with suppress(CorruptError, ValueError):
                     check_key(revision)
-                    key, _create, mod, *_ = key_value_fields(value)
+                    key, _, mod, _, value, _ = key_value_fields(record)
                     if mod == main_of(revision):
-                        yield mod, key
+                        yield mod, key, value
