@@ -383,6 +383,7 @@ def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
             return result
 
         until(lambda: poll()["lost"])
+        until(lambda: poll()["after"] == 1)  # the watch may notice the restore first, and then starts again from now
         with BlockingClient(member.endpoint) as client:
             client.put("/w/b", "")
         assert [each["key"] for each in until(lambda: poll()["events"])] == ["/w/b"]
