@@ -10,14 +10,15 @@ import time
 import traceback
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from random import Random
 from subprocess import TimeoutExpired
 
-from tests.compat.pasts.migration import Migration
+from tests.compat.pasts.migration import Migration, RestoredError
 from tests.compat.pasts.past import Past
 from tests.support.cluster import CommandError
+from tests.support.internal_errors import InternalError
 
 PASSED, FAILED, NOT_JUDGED = "passed", "FAILED", "not judged"
 
@@ -53,12 +54,13 @@ def run_seed(seed: int, deadline_s: float) -> str:
     rng, steps, started_s = Random(seed), [], time.monotonic()
     past = Past(rng, steps.append)
     outcome, details = NOT_JUDGED, ""
-    with closing(past.cluster) as cluster:
+    with suppress(InternalError), closing(past.cluster) as cluster:  # such an error has already failed the seed
         try:
             past.live()
             migration = Migration(cluster, [f"--snapshot-count={rng.choice((5, 10_000))}"], steps.append)
             outcome = FAILED
-            migrate(migration, rng)
+            with suppress(RestoredError):
+                migrate(migration, rng)
             for member in cluster.members:
                 member.check_errors()
             outcome = PASSED

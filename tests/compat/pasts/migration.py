@@ -56,6 +56,10 @@ def digest(directory: str) -> dict[str, str]:
     return found
 
 
+class RestoredError(Exception):
+    """A refusal has advised a restore, which has succeeded. The cluster has new members, and all run Quorate."""
+
+
 class Migration:
     """The constructor raises AssertionError or CommandError if the old cluster is not healthy."""
 
@@ -65,6 +69,7 @@ class Migration:
         self.removes_v2_keys = False  # the remedy for a refusal; otherwise it is the flag
         self._old_flags = [each for each in cluster.flags if each != ENABLE_V2]
         self._probes = 0
+        self._restarted: set[int] = set()
         cluster.wait_healthy()
         cluster.ask("KV/DeleteRange", pb.DeleteRangeRequest(key=PROBES, range_end=b"\0"))
         self._real = {cluster.own_id(each): each for each in cluster.members}
@@ -81,12 +86,23 @@ class Migration:
         """
         served = served_by(self.cluster, member)
         members = served.members
+        if self._restarted and self.cluster.version == "3.6":
+            members = {key: self._published(key, listed) for key, listed in members.items()}
         if member.kind == "3.6":
             members = {member_id: listed for member_id, listed in members.items() if member_id in self._real}
         elif member.kind != "quorate":
             learners = [member_id for member_id, each in self._real.items() if each in self.cluster.learners]
             members = {key: (*listed[:3], listed[3] or key in learners) for key, listed in members.items()}
         return replace(served, members=members)
+
+    def _published(self, member_id: int, listed: tuple) -> tuple:
+        """Allow a known gap: etcd 3.6 may have another member's name and client URLs only in memory.
+
+        They are then missing after a restart, until that member restarts too, which it does for its own migration.
+        """
+        is_pending = member_id in self._real and member_id not in self._restarted and not listed[2]
+        name, _, client_urls, _ = self.expected.members[member_id] if is_pending else listed
+        return name, listed[1], client_urls, listed[3]
 
     def check(self) -> None:
         """Write through every running voter, and compare what each serves."""
@@ -128,12 +144,20 @@ class Migration:
         refused = [member for member in members if self._is_refused(member)]
         if refused and self.removes_v2_keys:
             self._remove_v2_keys(members)
+        before = {member: digest(member.data_dir) for member in members if self.cluster.version == "3.5"}
+        self._restarted |= {member_id for member_id, each in self._real.items() if each in members}
         for member in members:
             skips = member in refused and not self.removes_v2_keys
             member.kind, member.flags = "quorate", [*self._old_flags, *self.flags, *[SKIP_V2_CHECK] * skips]
             member.start(wait=False)
         for member in members:
-            member.wait_healthy()
+            try:
+                member.wait_healthy()
+            except RuntimeError:
+                if "has not stored its consistent index" not in member.log():
+                    raise
+                assert digest(member.data_dir) == before[member], "the refused start has changed the files"
+                self._restore_from(member)
             member.flags = [*self._old_flags, *self.flags]
         self.check()
 
@@ -165,6 +189,17 @@ class Migration:
                 self.cluster.old_tool(*words, "rm", "--recursive", key, api=2)
             for member in stopped:
                 member.stop()
+
+    def _restore_from(self, member: Member) -> None:
+        """Follow the advice of the refusal. Raises RestoredError."""
+        self.note(f"{member.name} refuses its stuck index; restore its database")
+        cluster, path = self.cluster, f"{member.data_dir}/member/snap/db"
+        command = [*QUORATE_ETCDUTL, "snapshot", "restore", path, "--skip-hash-check"]
+        cluster.flags = [*self._old_flags, *self.flags]
+        cluster.replace_all("quorate", [0] * len(cluster.voters()), command)
+        self.expected = replace(self.expected, members=served_by(cluster, cluster.members[0]).members)
+        self.restart_each()
+        raise RestoredError
 
     def roll_back(self, member: Member) -> None:
         self.note(f"roll back {member.name}")

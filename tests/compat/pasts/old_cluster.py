@@ -189,18 +189,25 @@ class OldCluster(Cluster):
 
     def restore(self, tool: str, peer_ports: list[int], token: str = "etcd-cluster") -> None:
         """Replace the cluster by one that the tools of the version `tool` restore. Port 0 stands for a new one."""
-        old, new = self.members, [self._make(self.version) for _ in peer_ports]
-        source, path = self.voters()[0], f"{new[0].owned}/snapshot.db"
-        self.members = [*old, *new]  # so that `close` finds them all
+        source = self.voters()[0]
+        path = f"{source.owned}/snapshot.db"
         self.old_tool("etcdctl", *self.client_flags(source), "snapshot", "save", path)
-        close_all(old)
-        self.members, self.learners = new, []
-        for member, port in zip(new, peer_ports, strict=True):
-            member.peer_port = port or member.peer_port
-        for member in new:
-            member.initial_cluster = self.initial_cluster()
-            flags = [*restore_flags(member), f"--initial-cluster-token={token}"]
-            self.old_tool("etcdctl" if tool == "3.4" else "etcdutl", "snapshot", "restore", path, *flags, version=tool)
+        name = "etcdctl" if tool == "3.4" else "etcdutl"
+        command = [upstream_release(tool, name), "snapshot", "restore", path, f"--initial-cluster-token={token}"]
+        self.replace_all(self.version, peer_ports, command)
+
+    def replace_all(self, kind: str, peer_ports: list[int], restore: list[str]) -> None:
+        """Replace all members by new ones, whose data directories the command `restore` creates."""
+        old, self.members, self.learners = self.members, [self._make(kind) for _ in peer_ports], []
+        try:
+            for member, port in zip(self.members, peer_ports, strict=True):
+                member.peer_port = port or member.peer_port
+            for member in self.members:
+                member.initial_cluster = self.initial_cluster()
+                done = run(*restore, *restore_flags(member), env={"ETCDCTL_API": "3"})
+                assert done.returncode == 0, done.stderr
+        finally:
+            close_all(old)
         self.start()
 
     def force_new_cluster(self, survivor: Member) -> None:

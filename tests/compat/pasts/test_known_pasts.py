@@ -7,10 +7,10 @@ from contextlib import closing
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.pasts.migration import Migration, served_by
+from tests.compat.pasts.migration import Migration, RestoredError, served_by
 from tests.compat.pasts.old_cluster import ENABLE_V2, OldCluster, restore_flags
 from tests.support.cluster import CommandError
-from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, environment, run
+from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, environment, run, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
@@ -34,10 +34,11 @@ def test_updated_peer_urls_survive_a_mixed_cluster_a_rollback_and_the_migration(
 
 
 def test_member_whose_id_a_restore_brought_back_is_not_expelled():
-    with closing(OldCluster("3.5", 3)) as cluster:
+    with closing(OldCluster("3.4", 3)) as cluster:
         cluster.start().add()
         cluster.remove(cluster.members[0])
         cluster.restore("3.4", cluster.first_peer_ports)
+        cluster.upgrade("3.5")
         Migration(cluster, []).finish()
 
 
@@ -71,20 +72,37 @@ def test_addition_that_etcd_3_6_rejected_because_of_a_former_member_stays_reject
         Migration(cluster, []).finish()
 
 
+@pytest.mark.parametrize(("has_run", "flags"), [(True, []), (True, SNAPSHOTS), (False, [])])
+def test_writes_are_not_applied_twice_if_etcd_3_5_1_has_stored_no_index_since_a_restore(has_run, flags):
+    with closing(OldCluster("3.5", 1, flags)) as cluster:
+        cluster.puts(cluster.start().members[0], ["key"])
+        for _ in range(2):  # raise the term
+            cluster.restart(cluster.members[0])
+        if has_run:
+            cluster.restore("3.4", [0])
+            cluster.puts(cluster.members[0], ["key"] * 9)
+            with pytest.raises(RestoredError):
+                Migration(cluster, []).finish()
+        else:
+            path = f"{cluster.members[0].owned}/snapshot.db"
+            cluster.ctl(cluster.members[0], "snapshot", "save", path)
+            cluster.replace_all("quorate", [0], [upstream_release("3.4", "etcdctl"), "snapshot", "restore", path])
+            cluster.restart(cluster.members[0])
+        assert served_by(cluster, cluster.members[0]).keys[0].version == (10 if has_run else 1)
+
+
 def test_snapshot_of_a_quorate_member_in_a_3_5_cluster_restores():
     with closing(OldCluster("3.5", 3)) as cluster:
         cluster.puts(cluster.start().members[0], ["key"])
         Migration(cluster, []).migrate(cluster.members[0])
         before = served_by(cluster, cluster.members[0])
-        source, path = cluster.members[0], f"{cluster.members[0].owned}/snapshot.db"
-        cluster.ctl(source, "snapshot", "save", path)
-        with closing(OldCluster("quorate", 3)) as restored:
-            for member in restored.members:
-                assert run(*QUORATE_ETCDUTL, "snapshot", "restore", path, *restore_flags(member)).returncode == 0
-            migration = Migration(restored.start(), [])
-            assert migration.expected.keys == before.keys
-            migration.finish()
-            assert not any("corrected a member" in each.log() for each in restored.members)
+        path = f"{cluster.members[0].owned}/snapshot.db"
+        cluster.ctl(cluster.members[0], "snapshot", "save", path)
+        cluster.replace_all("quorate", [0] * 3, [*QUORATE_ETCDUTL, "snapshot", "restore", path])
+        migration = Migration(cluster, [])
+        assert migration.expected.keys == before.keys
+        migration.finish()
+        assert not any("corrected a member" in each.log() for each in cluster.members)
 
 
 def converted():

@@ -1,6 +1,6 @@
 """Starting a member: from its data directory to the `ServerComponents` that a server is built from.
 
 Reading order: `bootstrap` (the whole sequence), then its steps: `dirs`, `initial_cluster`, `url_compare`, `join` and
-`initial_entries` for a first start; `wal`, `stored_state`, `restored_db`, `old_db`, `v2_keys` and `corruption_check`
-for a restart. `damage` classifies the errors.
+`initial_entries` for a first start; `wal`, `stored_state`, `restored_db`, `old_db`, `stuck_index`, `v2_keys` and
+`corruption_check` for a restart. `damage` classifies the errors.
 """

@@ -72,6 +72,7 @@ from quorate.server.boot.join import (
 from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
+from quorate.server.boot.stuck_index import refuse_stuck_index
 from quorate.server.boot.v2_keys import refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
@@ -292,6 +293,8 @@ class Bootstrap:
         """Return the snapshot to start from, and whether the database holds the complete membership."""
         config = self.config
         complete = _stored_version(self.backend) >= V3_6
+        if not complete:
+            refuse_stuck_index(self.disk, config, records, index, self._meta_number(TERM))
         snapshot = newest_recorded(records, self.disk.list_dir(config.snap_dir), index) if complete else None
         if snapshot is not None and not snapshot.conf_state.voters:
             complete = False  # etcd before 3.5 wrote the record without the configuration
