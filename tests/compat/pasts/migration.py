@@ -154,7 +154,7 @@ class Migration:
             try:
                 member.wait_healthy()
             except RuntimeError:
-                if "has not stored its consistent index" not in member.log():
+                if "writes a second time" not in member.log() and "stored its consistent index" not in member.log():
                     raise
                 assert digest(member.data_dir) == before[member], "the refused start has changed the files"
                 self._restore_from(member)
