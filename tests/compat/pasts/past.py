@@ -14,7 +14,7 @@ LEASE_TTL_S = 3600  # no lease expires during a run
 
 
 class Past:
-    """`cluster` is not started until `live`. Each step is told to `note` before it is taken."""
+    """`cluster` is not started until `live`. `note` is called with a description before each step."""
 
     def __init__(self, rng: Random, note: Callable[[str], None]) -> None:
         self.rng, self.note = rng, note
