@@ -164,7 +164,8 @@ class Migration:
     def _is_refused(self, member: Member) -> bool:
         """Return whether `etcdutl check v2store` finds v2 keys in the snapshot. A start must then change nothing."""
         checked = run(*QUORATE_ETCDUTL, "check", "v2store", f"--data-dir={member.data_dir}")
-        if not checked.returncode or "v2store" not in checked.stderr or '"Quorate' in member.log():
+        has_run_quorate = '"quorate-version"' in member.log()
+        if not checked.returncode or "v2store" not in checked.stderr or has_run_quorate:
             return False
         before, old = digest(member.data_dir), member.kind
         member.kind = "quorate"
@@ -184,9 +185,9 @@ class Migration:
                 member.flags = [*self._old_flags, ENABLE_V2, "--snapshot-count=1"]
                 member.start(wait=False)
             self.cluster.wait_healthy()
-            words = ("etcdctl", "--no-sync", f"--endpoints={stopped[0].url}")
-            for key in self.cluster.old_tool(*words, "ls", api=2).split() if is_first else []:
-                self.cluster.old_tool(*words, "rm", "--recursive", key, api=2)
+            words = ("--no-sync", f"--endpoints={stopped[0].url}")
+            for key in self.cluster.old_etcdctl(*words, "ls", api=2).split() if is_first else []:
+                self.cluster.old_etcdctl(*words, "rm", "--recursive", key, api=2)
             for member in stopped:
                 member.stop()
 

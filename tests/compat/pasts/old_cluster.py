@@ -86,11 +86,11 @@ class OldCluster(Cluster):
         user = [f"--user=root:{PASSWORD}"] if self.has_auth else []
         return [f"--endpoints={','.join(each.endpoint for each in members)}", *LONG_TIMEOUT_FLAGS, *user]
 
-    def old_tool(self, name: str, *words: str, version: str = "", api: int = 3) -> str:
-        """Run the `etcdctl` or `etcdutl` of the cluster's version, or of another one."""
-        done = run(upstream_release(version or self.version, name), *words, env={"ETCDCTL_API": str(api)})
+    def old_etcdctl(self, *words: str, api: int = 3) -> str:
+        """Run the `etcdctl` of the cluster's version."""
+        done = run(upstream_release(self.version, "etcdctl"), *words, env={"ETCDCTL_API": str(api)})
         if done.returncode:
-            raise CommandError(f"{name} {' '.join(words)}: {done.stderr.strip()[-500:]}")
+            raise CommandError(f"etcdctl {' '.join(words)}: {done.stderr.strip()[-500:]}")
         return done.stdout
 
     def own_id(self, member: Member) -> int:
@@ -191,7 +191,7 @@ class OldCluster(Cluster):
         """Replace the cluster by one that the tools of the version `tool` restore. Port 0 stands for a new one."""
         source = self.voters()[0]
         path = f"{source.owned}/snapshot.db"
-        self.old_tool("etcdctl", *self.client_flags(source), "snapshot", "save", path)
+        self.old_etcdctl(*self.client_flags(source), "snapshot", "save", path)
         name = "etcdctl" if tool == "3.4" else "etcdutl"
         command = [upstream_release(tool, name), "snapshot", "restore", path, f"--initial-cluster-token={token}"]
         self.replace_all(self.version, peer_ports, command)
@@ -239,9 +239,9 @@ class OldCluster(Cluster):
         urllib.request.urlopen(urllib.request.Request(url, b"value=v2", method="PUT"), timeout=10).close()
 
     def convert(self) -> None:
-        """Convert the v2 keys with `etcdctl migrate` of 3.4."""
+        """Convert the v2 keys with `etcdctl migrate`. The cluster must run 3.4."""
         self.wait_healthy()
         self.stop_all()
         for member in self.members:
-            self.old_tool("etcdctl", "migrate", f"--data-dir={member.data_dir}", version="3.4")
+            self.old_etcdctl("migrate", f"--data-dir={member.data_dir}")
         self.start()
