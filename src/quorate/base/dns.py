@@ -11,6 +11,7 @@ Source: etcd's client/pkg/srv/srv.go, Go's net package (LookupSRV, ResolveTCPAdd
 
 from __future__ import annotations
 
+import io
 import os
 import socket
 from collections.abc import Sequence
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
 HOSTS_FILE: Final = "/etc/hosts"
+RESOLV_CONF: Final = "/etc/resolv.conf"
 QUERY_TIMEOUT_S: Final = 5.0
 LOOKUP_TIMEOUT_S: Final = 10.0
 MEMBERS: Final = "etcd-server"
@@ -136,14 +138,16 @@ class Names:
         import dns.resolver
 
         resolver, where = self._resolver()
-        try:
-            return resolver.resolve(name, kind, search=True)
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
-            reason = "no such host"
-        except dns.exception.Timeout:
-            reason = "i/o timeout"
-        except dns.exception.DNSException:
-            reason = "server misbehaving"
+        # Go tries the next name after any failure, but dnspython only after NXDOMAIN.
+        for each in _names_to_try(name, resolver):
+            try:
+                return resolver.resolve(each, kind)
+            except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+                reason = "no such host"
+            except dns.exception.Timeout:
+                reason = "i/o timeout"
+            except dns.exception.DNSException:
+                reason = "server misbehaving"
         raise LookupFailedError(f"lookup {name}{where}: {reason}")
 
     def _resolver(self) -> tuple[Resolver, str]:
@@ -157,12 +161,28 @@ class Names:
             resolver.port = int(port)
         else:
             try:
-                resolver.read_resolv_conf("/etc/resolv.conf")
-            except dns.resolver.NoResolverConfiguration:
+                with open(RESOLV_CONF, errors="replace") as file:
+                    resolver.read_resolv_conf(io.StringIO("".join(filter(_is_usable, file))))
+            except (OSError, dns.resolver.NoResolverConfiguration):
                 resolver.nameservers = ["127.0.0.1"]
         resolver.timeout = QUERY_TIMEOUT_S
         resolver.lifetime = LOOKUP_TIMEOUT_S
         return resolver, f" on {join_host_port(str(resolver.nameservers[0]), resolver.port)}"
+
+
+def _is_usable(line: str) -> bool:
+    """Return False for a `nameserver` line without an address. Go skips it, but dnspython raises ValueError."""
+    words = line.split()
+    return words[:1] != ["nameserver"] or (len(words) > 1 and parse_address(words[1]) is not None)
+
+
+def _names_to_try(name: str, resolver: Resolver) -> list[str]:
+    """Return the absolute names that a name may stand for, in order (Go: dnsConfig.nameList)."""
+    if name.endswith("."):
+        return [name]
+    searched = [f"{name}.{domain}" for domain in map(str, resolver.search or [resolver.domain]) if domain != "."]
+    ndots = 1 if resolver.ndots is None else resolver.ndots
+    return [f"{name}.", *searched] if name.count(".") >= ndots else [*searched, f"{name}."]
 
 
 def _names_in_hosts_file(address: Address) -> list[str]:

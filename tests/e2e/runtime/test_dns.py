@@ -98,3 +98,18 @@ def test_initial_cluster_is_discovered_from_srv_records() -> None:
             found("http://m1.a.test:1", service="lost")
         where = f"lookup nowhere.a.test. on {server.address}: no such host"
         assert str(lost.value) == f"error querying DNS SRV records for _lost {where}"
+
+
+@pytest.mark.parametrize(("ndots", "order"), [(5, [0, 1, 2]), (1, [2])])
+def test_lookup_tries_each_search_domain_after_any_failure(ndots, order, tmp_path, monkeypatch) -> None:
+    names = ["_x._tcp.a.test.wild.test", "_x._tcp.a.test.broken.test", "_x._tcp.a.test"]
+    lines = ["nameserver dns.test", "nameserver", "nameserver 127.0.0.1", "search wild.test broken.test ."]
+    (tmp_path / "resolv.conf").write_text("\n".join([*lines, f"options ndots:{ndots}"]))
+    monkeypatch.setattr("quorate.base.dns.RESOLV_CONF", tmp_path / "resolv.conf")
+    records = {(names[0], "A"): ["127.0.0.9"], (names[1], "SRV"): None, (names[2], "SRV"): ["0 0 1 m1.a.test."]}
+    with dns_server(records) as server:
+        resolver, where = Names("")._resolver()
+        resolver.port = int(server.address.rpartition(":")[2])
+        monkeypatch.setattr(Names, "_resolver", lambda _: (resolver, where))
+        assert Names("").services("x", "a.test") == [Service("m1.a.test.", 1, 0, 0)]
+        assert server.asked == [(names[each], "SRV") for each in order]

@@ -14,14 +14,14 @@ import dns.rcode
 import dns.rdatatype
 import dns.rrset
 
-Records = dict[tuple[str, str], list[str]]
+Records = dict[tuple[str, str], list[str] | None]
 """Records by name and type, for example ("_etcd-server._tcp.a.test", "SRV"): ["0 0 2380 m1.a.test."]."""
 
 
 class DnsServer:
     """A fake DNS server that answers queries from `records`, which a test may change at any time.
 
-    While `broken` is set, the server responds with SERVFAIL.
+    While `broken` is set, and for an entry that is None, the server responds with SERVFAIL.
     """
 
     def __init__(self, records: Records, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
@@ -50,7 +50,7 @@ class DnsServer:
         name, kind = asked.name.to_text().rstrip(".").lower(), dns.rdatatype.to_text(asked.rdtype)
         self.asked.append((name, kind))
         values = self.records.get((name, kind), [])
-        if self.broken:
+        if self.broken or values is None:
             response.set_rcode(dns.rcode.SERVFAIL)
         elif values:
             response.answer.append(dns.rrset.from_text(asked.name, 60, "IN", kind, *values))
