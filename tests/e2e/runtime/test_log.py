@@ -20,6 +20,7 @@ from quorate.base.bugs import stack_of
 from quorate.runtime.log.outputs import FileOutput, JournalOutput, Output, RotatingOutput, Rotation, open_outputs
 from quorate.runtime.log.zap import ZapLog
 from tests.support.oracle import ROOT
+from tests.support.waiting import until
 
 
 def logged(tmp_path: Path, level: str = "info", console: bool = False) -> tuple[ZapLog, Path]:
@@ -184,6 +185,14 @@ def test_rotation_works_when_no_thread_can_be_started(tmp_path: Path, monkeypatc
     output.write(b"x" * 700_000)
     output.write(b"x" * 700_000)
     assert [path.stat().st_size for path in tmp_path.iterdir()] == [700_000, 700_000]
+
+
+def test_rotation_creates_its_folder_and_prunes_at_the_start(tmp_path: Path) -> None:
+    path = tmp_path / "new/folder/etcd.log"
+    RotatingOutput(str(path), Rotation()).close()
+    path.with_name("etcd-2020-01-01T10-00-00.000.log").touch()
+    RotatingOutput(str(path), Rotation(max_age=1)).close()
+    until(lambda: list(path.parent.iterdir()) == [path])
 
 
 def test_rotated_files_are_compressed_and_expire_by_timestamp_in_name(tmp_path: Path) -> None:

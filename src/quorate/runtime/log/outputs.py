@@ -142,9 +142,11 @@ class RotatingOutput(FileOutput):
 
     def __init__(self, path: str, rotation: Rotation) -> None:
         self.size = 0
+        os.makedirs(os.path.dirname(path) or ".", 0o755, exist_ok=True)
         super().__init__(path)
         self.rotation = rotation
         self._tidying = threading.Lock()
+        self._start_tidying(time.time())
 
     def _open(self, path: str) -> None:
         super()._open(path)
@@ -177,6 +179,9 @@ class RotatingOutput(FileOutput):
         os.close(self.descriptor)
         self.descriptor = fresh
         self.size = 0
+        self._start_tidying(now)
+
+    def _start_tidying(self, now: float) -> None:
         try:
             threading.Thread(target=self.tidy, args=(now,), name="log", daemon=True).start()
         except RuntimeError:
