@@ -2,7 +2,7 @@
 
 freezegun and `mock.patch` replace the functions of the `time` module, possibly before this module is imported.
 freezegun also replaces every module attribute that refers to one of them. So this module uses a second instance of
-`time`, which has functions of its own.
+`time`, which has functions of its own. time-machine 2 replaces `monotonic` in every instance, but not `perf_counter`.
 """
 
 from __future__ import annotations
@@ -14,5 +14,5 @@ from quorate._typing import Any, Callable
 _spec: Any = time.__spec__
 _time = _spec.loader.create_module(_spec)
 
-monotonic: Callable[[], float] = _time.monotonic
-monotonic_ns: Callable[[], int] = _time.monotonic_ns
+monotonic: Callable[[], float] = _time.perf_counter
+monotonic_ns: Callable[[], int] = _time.perf_counter_ns

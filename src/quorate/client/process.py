@@ -150,13 +150,23 @@ class _ForkPause:
 
             self._libc, self._handle = ctypes.CDLL(None), ctypes.c_void_p(id(self))
             self._handlers = [ctypes.CFUNCTYPE(None)(each) for each in (self._pause, self._resume)]
-            self._libc["__register_atfork"](*self._handlers, None, self._handle)
+            self._register()
+            # A fork that runs Python's handlers needs no pause. From Python 3.13 on, a pause in it can deadlock.
+            os.register_at_fork(before=self._unregister, after_in_parent=self._register)
             atexit.register(self._after_fork)
             reset_after_fork(self)
 
+    def _register(self) -> None:
+        if self._handlers:
+            self._unregister()  # another thread may have forked at the same time
+            self._libc["__register_atfork"](*self._handlers, None, self._handle)
+
+    def _unregister(self) -> None:
+        self._libc["__cxa_finalize"](self._handle)
+
     def _after_fork(self) -> None:
         """Remove the handlers, in a worker or at exit."""
-        self._libc["__cxa_finalize"](self._handle)
+        self._unregister()
         self._loops, self._gates, self._handlers = WeakSet(), [], []
 
     def _pause(self) -> None:

@@ -9,7 +9,8 @@ import socket
 import subprocess
 import sys
 import time
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from tests.support.oracle import CACHE, environment
 
 TIMEOUT_S = 60
 UWSGI = CACHE / "uwsgi/bin/uwsgi"  # with a Python and a protobuf of its own
+UWSGI_3_13 = CACHE / "uwsgi-3.13/bin/uwsgi"
 
 # Each check is the first thing that a new child does, so no earlier call has noticed the fork.
 PROGRAM = """
@@ -143,12 +145,11 @@ def fetch(address: tuple[str, int]) -> str:
         return connection.getresponse().read().decode()
 
 
-@pytest.mark.tier("ci")
-@pytest.mark.parametrize("flags", ["", "--master", "--master --threads=4", "--master --py-call-uwsgi-fork-hooks"])
-def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, flags: str) -> None:
-    program = shutil.which(UWSGI) or pytest.skip("uWSGI is not installed; .ci/install does it")
-    with socket.create_server(("127.0.0.1", 0)) as listener, etcd.client(timeout_s=30) as client:
-        client.put("flag", "old")
+@contextmanager
+def uwsgi(path: Path, flags: str, etcd: EmbeddedMember) -> Iterator[tuple[str, int]]:
+    """Serve `application.py`, and yield its address."""
+    program = shutil.which(path) or pytest.skip(f"{path} is missing; `.ci/install release` installs it")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
         address, fd = listener.getsockname(), listener.fileno()
         options = f"--http-socket=fd://{fd} --processes=2 --need-app --module=application:wsgi {flags}"
         with subprocess.Popen(
@@ -161,10 +162,46 @@ def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, f
         ) as process:
             try:
                 listener.close()
-                assert [fetch(address) for _ in range(8)] == ["old True"] * 8
-                client.put("flag", "new")
-                until_s = time.monotonic() + TIMEOUT_S
-                while [fetch(address) for _ in range(8)] != ["new True"] * 8:
-                    assert time.monotonic() < until_s
+                yield address
             finally:
                 os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("flags", ["", "--master", "--master --threads=4", "--master --py-call-uwsgi-fork-hooks"])
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(UWSGI, marks=pytest.mark.tier("ci")), pytest.param(UWSGI_3_13, marks=pytest.mark.tier("release"))],
+    ids=["3.12", "3.13"],
+)
+def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, path: Path, flags: str) -> None:
+    with etcd.client(timeout_s=30) as client:
+        client.put("flag", "old")
+        with uwsgi(path, flags, etcd) as address:
+            assert [fetch(address) for _ in range(8)] == ["old True"] * 8
+            client.put("flag", "new")
+            until_s = time.monotonic() + TIMEOUT_S
+            while [fetch(address) for _ in range(8)] != ["new True"] * 8:
+                assert time.monotonic() < until_s
+
+
+TICKER = """
+import threading
+
+def tick():
+    timer = threading.Timer(0.005, tick)
+    timer.daemon = True
+    timer.start()
+
+tick()
+"""
+
+
+@pytest.mark.tier("release")
+def test_uwsgi_master_keeps_forking_while_it_starts_threads(etcd: EmbeddedMember, tmp_path: Path) -> None:
+    """From Python 3.13 on, a fork holds a lock that a new thread needs."""
+    (tmp_path / "ticker.py").write_text(TICKER)
+    flags = f"--master --py-call-uwsgi-fork-hooks --shared-import={tmp_path}/ticker.py"
+    with etcd.client(timeout_s=30) as client:
+        client.put("flag", "old")
+        with uwsgi(UWSGI_3_13, f"{flags} --max-requests=1 --min-worker-lifetime=0 --forkbomb-delay=0", etcd) as address:
+            assert [fetch(address) for _ in range(10)] == ["old True"] * 10

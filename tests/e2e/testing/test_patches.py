@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.testing import EmbeddedCluster, EmbeddedMember, member
-from tests.support.oracle import environment
+from tests.support.oracle import ROOT, environment
 
 # The first test imports quorate, and starts the member, while time is frozen.
 FROZEN = """
@@ -61,6 +61,7 @@ def test_keepalive_pings_detect_a_silent_member(etcd):
             resume.set()
         assert not isinstance(raised.value, TimeoutError)
 """
+TRAVEL = "time_machine.travel(1704067200, tick=False)"
 FAKE_FILES = """
 import os, time
 
@@ -98,13 +99,19 @@ def check_tests(folder: Path, text: str) -> None:
 
 
 @pytest.mark.tier("release")
-@pytest.mark.parametrize(
-    "freeze",
-    ['freezegun.freeze_time("2024-01-01")', "time_machine.travel(1704067200, tick=False)"],
-    ids=["freezegun", "time-machine"],
-)
+@pytest.mark.parametrize("freeze", ['freezegun.freeze_time("2024-01-01")', TRAVEL], ids=["freezegun", "time-machine"])
 def test_timers_of_client_and_member_run_while_time_is_frozen(tmp_path: Path, freeze: str) -> None:
     check_tests(tmp_path, FROZEN.format(freeze=freeze))
+
+
+@pytest.mark.tier("release")
+def test_timers_run_under_time_machine_2(tmp_path: Path) -> None:
+    folder = ROOT / ".venv/time-machine-2"
+    if not folder.exists():
+        pytest.skip("time-machine 2 is not installed; `make check` does it")
+    opening = f"import sys\nsys.path.insert(0, {str(folder)!r})"
+    ending = f"assert time_machine.__file__.startswith({str(folder)!r})"
+    check_tests(tmp_path, opening + FROZEN.format(freeze=TRAVEL) + ending)
 
 
 @pytest.mark.tier("release")

@@ -7,8 +7,8 @@ permanently, and is not called again after that.
 from __future__ import annotations
 
 import logging
+import math
 import queue
-import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
@@ -54,16 +54,22 @@ class WatchOptions(TypedDict, total=False):
     prev_kv: bool
 
 
+def _wait_for(condition: threading.Condition, predicate: Callable[[], object], timeout: float | None) -> bool:
+    """Like `Condition.wait_for`, whose clock time-machine 2 freezes, and which Ctrl+C does not interrupt on Windows."""
+    until_s = math.inf if timeout is None else monotonic() + timeout
+    while not predicate() and (left_s := until_s - monotonic()) > 0:
+        condition.wait(min(left_s, 1.0))
+    return bool(predicate())
+
+
 class _Responses(queue.Queue[WatchResponse | Exception | None]):
-    """A queue that waits in short steps on Windows, where Ctrl+C does not interrupt a wait."""
+    """A queue that waits with `_wait_for`."""
 
     def get(self, block: bool = True, timeout: float | None = None) -> WatchResponse | Exception | None:
-        step_s = 1.0
-        while sys.platform == "win32" and block and (timeout is None or timeout > step_s):
-            with suppress(queue.Empty):
-                return super().get(timeout=step_s)
-            timeout = None if timeout is None else timeout - step_s
-        return super().get(block, timeout)
+        with self.not_empty:
+            if not _wait_for(self.not_empty, self._qsize, timeout if block else 0):
+                raise queue.Empty
+            return self._get()
 
 
 class _Inbox:
@@ -149,7 +155,7 @@ class Watcher:
                 target=self._run, args=(watch_id, watch), name=f"etcd3-watch-{watch_id}", daemon=True
             ).start()
             try:
-                self._new_watch_cond.wait_for(lambda: watch.created, timeout)
+                _wait_for(self._new_watch_cond, lambda: watch.created, timeout)
                 if watch.error is not None:
                     raise watch.error
                 if not watch.created:
