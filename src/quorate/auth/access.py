@@ -21,7 +21,7 @@ from quorate.auth.tokens import Tokens
 from quorate.errors import INVALID_AUTH_TOKEN, USER_EMPTY, RpcError
 from quorate.interfaces import Completion
 from quorate.sched.budget import Budget
-from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES
+from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES, TOKEN_WAITS_BYTES
 
 _BEARER: Final = b"Bearer "
 
@@ -106,7 +106,8 @@ class Access:
         budget, size = self._budget, size + TOKEN_WAIT_CALL_BYTES
         self._waiting.append(_Waiting(index, self._tick, peer, size, resume))
         budget.release(peer, -size)
-        while budget.used > budget.limit:
+        # It borrows no more than it has without a memory limit, because `applied` visits every waiting call.
+        while budget.used > max(budget.limit, TOKEN_WAITS_BYTES) or not budget.has_room(0):
             most = max(budget.clients, key=budget.clients.__getitem__)
             at = len(self._waiting) - 1
             while self._waiting[at].peer != most:

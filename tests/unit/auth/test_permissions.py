@@ -482,6 +482,14 @@ def test_authenticate_and_health_ignore_an_invalid_token() -> None:
         assert member.stream(HEALTH + "Watch", health_pb2.HealthCheckRequest(), token=token).messages
 
 
+@pytest.mark.parametrize(("memory_mib", "most"), [(128, 2800), (1024, 4096)])
+def test_calls_that_wait_for_a_token_borrow_from_the_pool_up_to_the_default_budget(memory_mib: int, most: int) -> None:
+    member, _, _ = member_with_auth(ServerConfig(memory_bytes=memory_mib << 20))
+    calls = [member.begin(KV + "Range", pb.RangeRequest(key=b"a"), b"p.99999999") for _ in range(4200)]
+    assert most - 100 < sum(not call.ended for call in calls) < most
+    assert member.server.budgets.requests.used == 0
+
+
 def test_client_with_most_calls_waiting_for_a_token_is_rejected_first(monkeypatch: pytest.MonkeyPatch) -> None:
     member, _, _ = member_with_auth()
 

@@ -177,7 +177,8 @@ class ServerConfig:
             budgets = Budgets(share(self.memory_bytes, CLIENTS, Budgets().total()))
             budgets.pool.limit = pool
             if pool:
-                budgets.requests.pool = budgets.proposals.pool = budgets.responses.pool = budgets.pool
+                for budget in (budgets.requests, budgets.proposals, budgets.responses, budgets.token_waits):
+                    budget.pool = budgets.pool
             if self.max_response_memory_bytes != RESPONSES_BYTES:
                 budgets.responses.limit = max(self.max_response_memory_bytes, 0)
                 budgets.responses.pool = None
