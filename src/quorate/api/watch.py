@@ -12,7 +12,7 @@ Replies are sent in request order, and `created` precedes that watcher's events.
 half-closes the stream. Unlike in etcd, such a stream ends when it has no watcher left, because clients leak them.
 
 A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread, no history is read for it. Its synced
-watchers may queue QUEUED_RESPONSES more, as in etcd, if these fit into the budget `unsent_responses`. Then they read
+watchers may queue QUEUED_RESPONSES more, as in etcd, if these fit into half of `unsent_responses`. Then they read
 what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of replies to them are
 unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
@@ -319,6 +319,10 @@ class _WatchCall(WatchSink):
             self._try_charge(-watch.held)
             self._call.send(self._server.current_header() + watch.id_field + _CANCELED + details)
 
+    def _deny(self, watch_id: int) -> None:
+        """Cancel a watch with a compact revision, because most clients report no other cancellation."""
+        self._cancel(watch_id, varint_field(5, self._stream.next_revision(watch_id)) + _DENIED_REASON)
+
     def _progress_all(self) -> None:
         if self._stream.progress_all():
             self._call.send(self._server.current_header() + _NO_WATCH_ID)
@@ -339,7 +343,7 @@ class _WatchCall(WatchSink):
         yield KEEP
         for watch_id in list(ranges):
             if not self._call.ended and watch_id in ranges and not readable.covers(ranges[watch_id]):
-                self._call.guarded(self._cancel)(watch_id, _DENIED_REASON)
+                self._call.guarded(self._deny)(watch_id)
             yield KEEP
         self._call.guarded(self._finish_if_idle)()
 
@@ -363,8 +367,7 @@ class _WatchCall(WatchSink):
                     if self._stream.in_sync(watch_id):
                         self._call.guarded(self._call.send)(self._server.current_header() + watch.id_field)
                 elif watch.progress and watcher.prev_kv and not self._shared_id:
-                    details = varint_field(5, self._stream.next_revision(watch_id)) + _DENIED_REASON
-                    self._call.guarded(self._cancel)(watch_id, details)
+                    self._call.guarded(self._deny)(watch_id)
                     outcome = END_LATER
             yield outcome
 
@@ -377,9 +380,9 @@ class _WatchCall(WatchSink):
         return self._call.queued_bytes() < BACKLOG_BYTES and not self._call.backpressured()
 
     def reserve(self, size: int) -> bool:
-        """The response must not exhaust the budget, because that would delay other clients, and close stalled ones."""
+        """Leave half of the budget to other responses, because its exhaustion closes a paused watcher's connection."""
         budget = self._server.budgets.unsent
-        if self._meter.waiting_responses() >= QUEUED_RESPONSES or budget.used + size + BACKLOG_BYTES > budget.limit:
+        if self._meter.waiting_responses() >= QUEUED_RESPONSES or budget.used + size > budget.limit // 2:
             return False
         self._meter.reserved.append((self._call.sent_bytes, self._server.store.current_rev))
         return True

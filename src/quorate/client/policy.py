@@ -35,7 +35,7 @@ STALE_CREDENTIALS = (
 )
 FAIL, LOG_IN, RESEND, FAIL_OVER = "fail", "log in", "resend", "fail over"  # the results of Retry.decide
 
-# A suspension counts for CLOCK_BOOTTIME on Linux, for CLOCK_MONOTONIC on macOS, and for `time.monotonic` on Windows.
+# A suspension counts for CLOCK_BOOTTIME on Linux, for CLOCK_MONOTONIC on macOS, and for `_clock` on Windows.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 if _CLOCK is None:
     from quorate._clock import monotonic
@@ -150,6 +150,11 @@ def can_resume_watch(error: RpcError) -> bool:
 def stale_credentials(error: RpcError) -> bool:
     """Tell whether the server requires a new token. If so, it did not execute the request."""
     return error.text in STALE_CREDENTIALS
+
+
+def is_denial(reason: str) -> bool:
+    """Return whether a watch was canceled for lack of permission. Quorate then sends a compact revision too."""
+    return errors.PERMISSION_DENIED_ERROR.text in reason
 
 
 def stale_reason(reason: str) -> bool:

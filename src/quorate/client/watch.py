@@ -28,7 +28,7 @@ from quorate.client.channel import REQUIRE_LEADER, Channel
 from quorate.client.errors import CompactedError, RestoredError, public
 from quorate.client.link import Stream
 from quorate.client.methods import RANGE, WATCH
-from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch
+from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch, is_denial
 from quorate.client.process import inherited_error, notice_fork, reset_after_fork
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
@@ -280,7 +280,7 @@ class Watcher:
                 self._next_revision = response.header.revision + 1
             self._send_progress_request()
             return None
-        if response.compact_revision:
+        if response.compact_revision and not is_denial(response.cancel_reason):
             self._stop()
             raise CompactedError(response.compact_revision)
         if response.canceled:

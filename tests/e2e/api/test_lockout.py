@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 import websocket
@@ -22,7 +23,7 @@ from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
 from tests.e2e.proxy.readers import metric, values
 from tests.support.cluster import Cluster, cluster
-from tests.support.oracle import ROOT
+from tests.support.oracle import QUORATE_ETCDCTL, ROOT, environment
 from tests.support.waiting import until
 
 pytestmark = [
@@ -64,9 +65,9 @@ class Scenario:
     def go(self, **endpoints: str) -> GoClients:
         return self.stack.enter_context(closing(GoClients(self.program, endpoints)))
 
-    def watch(self, user: str, endpoint: str):
+    def watch(self, user: str, endpoint: str, **options: bool):
         client = self.stack.enter_context(BlockingClient(endpoint, user=user, password=user))
-        return self.stack.enter_context(client.watch(KEY))
+        return self.stack.enter_context(client.watch(KEY, **options))
 
     def gateway(self, user: str) -> Etcd3Client:
         client = Etcd3Client("127.0.0.1", self.member.client_port, timeout=60, api_path="/v3/")
@@ -165,6 +166,12 @@ def test_streams_end_on_every_transport_and_permitted_watches_continue(scenario:
     go.start("kept", "watch", "created", key="other/key", client_of="lost")
     go.check("with two watches on one stream")
     watch = scenario.watch("bob", scenario.member.endpoint)
+    like_a_proxy = scenario.watch("bob", scenario.member.endpoint, prev_kv=True, progress_notify=True)
+    flags = [f"--endpoints={scenario.member.endpoint}", "--user=bob:bob", "--prev-kv", "--progress-notify"]
+    command = [*QUORATE_ETCDCTL, "watch", KEY, "--rev=1", *flags]
+    etcdctl = scenario.stack.enter_context(Popen(command, env=environment(), stdout=PIPE, stderr=PIPE, text=True))
+    scenario.stack.callback(etcdctl.kill)
+    assert etcdctl.stdout.readline() == "PUT\n"
     gateway = scenario.gateway("bob")
     lines, sockets = [], []
     for path, body in (("watch", {"create_request": {"key": b64(KEY)}}), ("election/observe", {"name": b64("app")})):
@@ -183,10 +190,12 @@ def test_streams_end_on_every_transport_and_permitted_watches_continue(scenario:
         assert [json.loads(line) for line in rest] == [json.loads(socket.recv())] == [stopped]
         assert int.from_bytes(socket.recv_frame().data) == websocket.STATUS_GOING_AWAY
     scenario.etcdctl("put other/key new")
-    with pytest.raises(PermissionDeniedError):
-        watch.next(60)
+    for each in (watch, like_a_proxy):
+        with pytest.raises(PermissionDeniedError):
+            each.next(60)
+    assert DENIED in etcdctl.communicate(timeout=60)[1]
     go.better["lost"] = ["created", DENIED]  # the proxy ends the client's stream
-    go.expect("lost", "closed")  # the Go client drops the reason of a cancellation
+    go.expect("lost", errors.COMPACTED.text)  # the Go client drops the reason of a cancellation
     go.expect("kept", "PUT new")
     go.check("after the lock-out")
     assert go.seen("proxy", "lost") == go.better["lost"]

@@ -122,9 +122,9 @@ def test_canceled_and_compacted_watches_do_not_end_their_stream() -> None:
 
 
 def denied(call: Call) -> list[int]:
-    """Return the IDs of the watches that were canceled for lack of permission, and not as compacted."""
+    """Return the IDs of the watches that were canceled for lack of permission, in a way that clients report."""
     sent = [pb.WatchResponse.FromString(each) for each in call.messages]
-    return [each.watch_id for each in sent if each.cancel_reason.endswith("denied") and not each.compact_revision]
+    return [each.watch_id for each in sent if each.cancel_reason.endswith("denied") and each.compact_revision]
 
 
 def grant_separately(member: SimulatedMember, root: bytes, *keys: str) -> None:

@@ -422,14 +422,15 @@ def test_responses_that_the_client_has_read_do_not_count_toward_the_128(api):
     assert conn.queued_bytes > 2 * BACKLOG_BYTES
 
 
-def test_queue_of_a_stalled_watcher_fills_the_budget_but_does_not_exhaust_it(api):
+def test_queue_of_a_stalled_watcher_leaves_half_of_the_budget_to_other_responses(api):
     budget = api.server.budgets.unsent
     budget.limit = 8 << 20
     conn = watch_and_do_not_read(api, TransportStats(api.server.budgets), create())
     other = api.stream(PATH, create())
     for _ in range(12):
         api.put(b"k", bytes(1_000_000))
-    assert 7_000_000 < budget.used < budget.limit
+    assert 3_000_000 < budget.used <= budget.limit // 2
+    budget.used += budget.limit // 2 - 1  # other clients' lists
     assert (api.server.watch_hub.slow_watchers(), len(take(other))) == (1, 1 + 12)
     for _ in range(12):
         conn.clock.now_ns += SECOND

@@ -9,7 +9,7 @@ from quorate import errors
 from quorate.cli.etcdctl.session import CallError, Session, public_text
 from quorate.client.direct import DirectCall
 from quorate.client.methods import WATCH
-from quorate.client.policy import LOGINS_MAX, backoff_s, stale_reason
+from quorate.client.policy import LOGINS_MAX, backoff_s, is_denial, stale_reason
 from quorate.proto import rpc_pb2 as pb
 from quorate.wire.headers import Field
 
@@ -112,6 +112,6 @@ class Watch:
 
 def cancel_text(response: pb.WatchResponse) -> str:
     """Return the reason why the server canceled a watch."""
-    if response.compact_revision:
+    if response.compact_revision and not is_denial(response.cancel_reason):
         return errors.COMPACTED.text
     return response.cancel_reason or public_text(errors.FUTURE_REV)
