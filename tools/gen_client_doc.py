@@ -52,7 +52,8 @@ module, and every name that starts with an underscore, is internal and may chang
 - `Data` is `bytes | str`. A `str` is encoded as UTF-8. Keys and values in responses are always `bytes`.
 - `LeaseId` is a lease, or its ID. An option whose default is `False` or `0` also takes `None`, with the same meaning.
 - An argument that a signature does not allow raises `TypeError` or `ValueError`, before any request is sent. So does
-  more than one of `end`, `prefix` and `from_key`. A `bool` does not count as a number.
+  more than one of `end`, `prefix` and `from_key`. Anything with `__index__`, such as a mock, counts as an `int`. As a
+  `bool`, empty text means `False`, and other text raises. A `bool` does not count as a timeout.
 - `Operator` is `"="` or `"=="`, `"!="`, `">"` or `"<"`. `Access` is `"read"`, `"write"` or `"readwrite"`.
 - `Order` is `"none"`, `"ascend"` or `"descend"`. `Target` is `"key"`, `"version"`, `"create"`, `"mod"` or `"value"`.
 - `Changes` is `dict[bytes, bytes | None]`.

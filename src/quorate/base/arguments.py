@@ -4,7 +4,8 @@ Protobuf reads `None` as an empty field, and Python reads any text as true. With
 misplaced argument can select every key. No library does this, because `quorate-client` must stay small and quick.
 
 The annotations mean what they do to a type checker, with these exceptions:
-- A `bool` is no number, and NaN is no `float`. 0 and 1 count as `bool`.
+- Anything with `__index__`, such as a mock, is converted to an `int`. 0, 1 and empty text are converted to a `bool`.
+- A `bool` and NaN are no `float`, because `acquire(True)` would mean a timeout of 1 s.
 - Text is no `Iterable`, although Python can iterate over it.
 """
 
@@ -13,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, wraps
 from inspect import Parameter, iscoroutinefunction, isfunction, signature
-from numbers import Integral, Real
+from numbers import Real
+from operator import index
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -69,10 +71,12 @@ def _checker(function: Callable[..., Any]) -> Callable[[tuple[Any, ...], dict[st
 
 
 def check_argument(name: str, value: Any, hint: Any) -> Any:
-    """Return the value if its type is `hint`, and raise otherwise. An iterator that was read is returned as a list."""
+    """Return the value as the type `hint`, or raise. An iterator that was read is returned as a list."""
     for choice in _choices(hint):
         if not _is(value, choice):
             continue
+        if choice in (bool, int):
+            return bool(value) if choice is bool else index(value)
         if get_origin(choice) is Iterable:
             value = list(value) if isinstance(value, Iterator) else value
             for item in value:
@@ -99,10 +103,12 @@ def _is(value: Any, hint: Any) -> bool:
     kind = get_origin(hint) or hint
     if kind is Literal:
         return isinstance(value, str) and value in get_args(hint)
-    if kind is bool:
-        return hasattr(value, "__int__") and value in (0, 1)  # also NumPy's booleans
-    if kind in (int, float):
-        return isinstance(value, Integral if kind is int else Real) and not isinstance(value, bool) and value == value
+    if kind is bool:  # also NumPy's
+        return not value if isinstance(value, str | bytes) else hasattr(value, "__int__") and value in (0, 1)
+    if kind is int:
+        return hasattr(type(value), "__index__")
+    if kind is float:
+        return isinstance(value, Real) and not isinstance(value, bool) and value == value
     if kind is Iterable:
         return isinstance(value, Iterable) and not isinstance(value, str | bytes)
     return kind is Any or isinstance(kind, TypeVar) or isinstance(value, kind)

@@ -111,10 +111,10 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     revision: int = forwarded(Mirror.revision)
 
     @overload
-    def get(self, key: Data) -> bytes | None: ...
+    def get(self, key: Data | None) -> bytes | None: ...
     @overload
-    def get(self, key: Data, default: Default) -> bytes | Default: ...
-    def get(self, key: Data, default: Default | None = None) -> bytes | Default | None:
+    def get(self, key: Data | None, default: Default) -> bytes | Default: ...
+    def get(self, key: Any, default: Default | None = None) -> bytes | Default | None:
         """Return a key's value, or `default`."""
         return self._inner.get(key, default)
 
@@ -123,6 +123,7 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     __getitem__ = direct(Mirror.__getitem__)
     __iter__ = direct(Mirror.__iter__)
     __len__ = direct(Mirror.__len__)
+    __bool__ = direct(Mirror.__bool__)
 
 
 def _wait_timeout_s(mutex: Mutex) -> float:

@@ -36,8 +36,7 @@ class KeyClient:
 
         `revision` and `serializable` are as for `range`.
         """
-        request = pb.RangeRequest(key=as_bytes(key), revision=revision, serializable=serializable)
-        found = await self.channel.unary(methods.RANGE, request, timeout_s)
+        found = await self.range(key, revision=revision, serializable=serializable, timeout_s=timeout_s)
         return found.kvs[0] if found.kvs else None
 
     async def range(
@@ -91,7 +90,6 @@ class KeyClient:
             min_create_revision=min_create_revision,
             max_create_revision=max_create_revision,
         )
-        self._advise(request.key, request.range_end)
         if stream:
             try:
                 return await self.channel.unary(methods.RANGE_STREAM, request, timeout_s)
@@ -123,13 +121,12 @@ class KeyClient:
         request = range_request(
             key, end, prefix=prefix, from_key=from_key, limit=page_size, revision=revision, keys_only=keys_only
         )
-        self._advise(request.key, request.range_end)
         return Scan(self.channel, request, timeout_s)
 
     async def put(
         self,
         key: Data,
-        value: Data = b"",
+        value: Data | None = b"",
         *,
         lease: LeaseId | None = 0,
         prev_kv: bool | None = False,
@@ -141,11 +138,12 @@ class KeyClient:
 
         - `lease`: a lease, or its ID, to attach the key to. Raises `LeaseLostError` if the lease does not exist.
         - `prev_kv`: return the previous `KeyValue` in the response.
-        - `ignore_value`, `ignore_lease`: keep the current value or lease. The key must exist.
+        - `ignore_value`, `ignore_lease`: keep the current value or lease. The key must exist. Only with `ignore_value`
+          may `value` be `None`.
         """
         request = pb.PutRequest(
             key=as_bytes(key),
-            value=as_bytes(value),
+            value=b"" if value is None and ignore_value else as_bytes(value, "value"),
             lease=as_lease_id(lease),
             prev_kv=prev_kv,
             ignore_value=ignore_value,
@@ -165,7 +163,6 @@ class KeyClient:
     ) -> pb.DeleteRangeResponse:
         """Delete a key, a range or a prefix, selected as for `range`. With `prev_kv`, return the deleted pairs."""
         start, range_end = span(key, end, prefix, from_key)
-        self._advise(start, range_end)
         request = pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv)
         return self._written(request, await self.channel.unary(methods.DELETE_RANGE, request, timeout_s))
 
@@ -185,13 +182,6 @@ class KeyClient:
         only_reads = all(op.HasField("request_range") for op in [*request.success, *request.failure])
         method = methods.READ_TXN if only_reads else methods.TXN
         return self._written(request, await self.channel.unary(method, request, timeout_s))
-
-    def _advise(self, key: bytes, range_end: bytes) -> None:
-        """Warn if a request selects something else than its key suggests."""
-        if key.endswith(b"*"):
-            self.channel.warn("a key ends with *, which is no wildcard; leave it out, and pass prefix=True")
-        elif not range_end and key.endswith(b"/"):
-            self.channel.warn("a key ends with /, but selects only itself; pass prefix=True for the keys under it")
 
     def _written(self, request: object, response: Response) -> Response:
         """Make the watchers that have not started yet report this write. Return the response."""
@@ -232,7 +222,6 @@ class KeyClient:
         - `puts`, `deletes`: set one to false to filter out events of that type.
         """
         start, range_end = span(key, end, prefix, from_key)
-        self._advise(start, range_end)
         filters = [pb.WatchCreateRequest.NOPUT] * (not puts) + [pb.WatchCreateRequest.NODELETE] * (not deletes)
         request = pb.WatchCreateRequest(
             key=start,

@@ -18,7 +18,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from functools import partial
 from inspect import iscoroutine
-from typing import Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from quorate import errors
 from quorate.base.arguments import checked
@@ -59,7 +59,6 @@ class Mirror(Mapping[bytes, bytes]):
     def _reset(self) -> None:
         self._reopening = asyncio.Lock()
         self._values: dict[bytes, bytes] = {}
-        self._was_entered = False
         self._revision = 0
         self._reported = 0  # the revision up to which `on_change` has returned; 0 while reloading after a restore
         self._history = SeenCluster()
@@ -108,11 +107,7 @@ class Mirror(Mapping[bytes, bytes]):
             return True
         attempt = 0
         async with self._client.channel.waiting(timeout_s):
-            while self._was_entered and not self._revision and self._failure is None:
-                self._advanced.clear()
-                await self._advanced.wait()
-            self._check()
-            while min(self.revision, self._reported) < revision:
+            while min(self.revision, self._reported) < max(revision, 1):  # another task may yet open the mirror
                 self._advanced.clear()
                 try:
                     async with asyncio.timeout(backoff_s(attempt)):
@@ -123,26 +118,29 @@ class Mirror(Mapping[bytes, bytes]):
         return True
 
     def __getitem__(self, key: Data) -> bytes:
-        value = self._find(as_bytes(key))
+        value = self._find(key)
         if value is None:
-            raise KeyError(as_bytes(key))
+            raise KeyError(key.encode() if isinstance(key, str) else key)
         return value
 
-    def _find(self, key: bytes) -> bytes | None:
+    def _find(self, name: Any) -> bytes | None:
+        """As in a `dict`, a key of another type is missing."""
         self._check()
+        key = name.encode() if isinstance(name, str) else name
         value = self._values.get(key)
-        if value is None and not key.startswith(self._prefix) and self._prefix + key in self._values:
+        lacks_prefix = value is None and isinstance(key, bytes) and not key.startswith(self._prefix)
+        if lacks_prefix and self._prefix + key in self._values:
             prefix = range_text(self._prefix, b"")
             self._client.channel.warn(f"the keys of a mirror include its prefix {prefix}; look them up with it")
         return value
 
     @overload
-    def get(self, key: Data) -> bytes | None: ...
+    def get(self, key: Data | None) -> bytes | None: ...
     @overload
-    def get(self, key: Data, default: Default) -> bytes | Default: ...
-    def get(self, key: Data, default: Default | None = None) -> bytes | Default | None:
+    def get(self, key: Data | None, default: Default) -> bytes | Default: ...
+    def get(self, key: Any, default: Default | None = None) -> bytes | Default | None:
         """Return a key's value, or `default`."""
-        value = self._find(as_bytes(key))
+        value = self._find(key)
         return default if value is None else value
 
     def items(self) -> ItemsView[bytes, bytes]:
@@ -160,13 +158,17 @@ class Mirror(Mapping[bytes, bytes]):
         self._check()
         return len(self._values)
 
+    def __bool__(self) -> bool:
+        """Before its block, a mirror must not look empty. It cannot raise either, because `logging` asks."""
+        return not self.revision or len(self) > 0
+
     async def __aenter__(self) -> Mirror:
         notice_fork()
         await self._open(waits_for_callback=True)
         return self
 
     async def _open(self, waits_for_callback: bool) -> None:
-        self._failure, self._was_entered = None, True
+        self._failure = None
         self._callbacks = CallbackThread() if self._on_change is not None and WAITING.get() is not None else None
         try:
             changes = await self._read()
@@ -267,7 +269,7 @@ class Mirror(Mapping[bytes, bytes]):
             return
         if history is not self._history or history.is_other_cluster(found.header):
             return  # the response and the contents may be from different sides of a restore
-        is_idle = self._revision == self._reported == revision
+        is_idle = self._revision == self._reported == revision > 0
         if is_idle and found.header.revision >= history.revision and not found.kvs and found.count == len(self._values):
             history.record(found.header)
             await self._apply({}, found.header.revision)

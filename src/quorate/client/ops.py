@@ -2,7 +2,7 @@
 
     client.txn([value("k", "=", "old")], [put("k", "new")], [get("k")])
 
-Keys and values are `bytes`, or `str` encoded as UTF-8.
+Keys and values are `bytes`, or `str` encoded as UTF-8. A version, revision or lease of `None` compares as 0.
 """
 
 from __future__ import annotations
@@ -92,21 +92,22 @@ def value(key: Data, operator: Operator, wanted: Data) -> pb.Compare:
 
 
 @checked
-def version(key: Data, operator: Operator, wanted: int) -> pb.Compare:
+def version(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare a key's version: the number of writes since its creation, or 0 if it does not exist."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.VERSION, key=as_bytes(key), version=wanted)
+    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.VERSION, key=as_bytes(key), version=wanted or 0)
 
 
 @checked
-def create_revision(key: Data, operator: Operator, wanted: int) -> pb.Compare:
+def create_revision(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare the revision at which a key was created, which is 0 if it does not exist."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.CREATE, key=as_bytes(key), create_revision=wanted)
+    result = _RESULTS[operator]
+    return pb.Compare(result=result, target=pb.Compare.CREATE, key=as_bytes(key), create_revision=wanted or 0)
 
 
 @checked
-def mod_revision(key: Data, operator: Operator, wanted: int) -> pb.Compare:
+def mod_revision(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare the revision of a key's last write, which is 0 if it does not exist."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.MOD, key=as_bytes(key), mod_revision=wanted)
+    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.MOD, key=as_bytes(key), mod_revision=wanted or 0)
 
 
 @checked

@@ -20,7 +20,7 @@ def as_lease_id(lease: LeaseId | None) -> int:
     return lease.id if isinstance(lease, AnyLease) else lease or 0
 
 
-def as_bytes(data: Data, name: str = "key") -> bytes:
+def as_bytes(data: Data | None, name: str = "key") -> bytes:
     """Encode a str as UTF-8, and return bytes unchanged. Raises TypeError, which calls the argument `name`."""
     if isinstance(data, str):
         return data.encode()

@@ -10,7 +10,7 @@ import threading
 from functools import partial
 from types import TracebackType
 from typing import Final, Literal, TypedDict, Unpack
-from weakref import WeakValueDictionary, finalize
+from weakref import WeakValueDictionary
 
 from quorate import errors
 from quorate.base.arguments import check_argument, checked
@@ -28,7 +28,6 @@ from quorate.client.termination import TERMINATION, Stop
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
 
-NEVER_ACQUIRED: Final = "a lock or leadership was never acquired: it needs `with`, acquire() or campaign()"
 _ENTRIES: Final[WeakValueDictionary[bytes, QueueEntry]] = WeakValueDictionary()  # those of this process, by key
 
 
@@ -46,7 +45,7 @@ class QueueEntry:
         self._caller = current_caller()
         _ENTRIES[self.key] = self
 
-    async def take(self, value: bytes) -> None:
+    async def take(self, value: bytes, has_timeout: bool) -> None:
         """Join the queue, and return once this entry is first and its key still exists. Raises LeaseLostError.
 
         The two checks are separate reads, because canceling a read-only transaction crashes etcd 3.5.1.
@@ -55,7 +54,8 @@ class QueueEntry:
             await self._join(value)
             before = before_request(self._prefix, self.revision)
             while (found := await retry_idempotent(lambda: self._client.channel.unary(methods.RANGE, before))).kvs:
-                self._advise(found.kvs[0])
+                if not has_timeout:
+                    self._advise(found.kvs[0])
                 await wait_deleted(self._client, found.kvs[0].key, found.header.revision + 1)
             seen = await self._check_own_key()
         self._key_watch = self._client.channel.start_task(self._watch_own_key(seen))
@@ -122,9 +122,6 @@ class Mutex:
         self._timeout_s = timeout_s
         self._prefix = as_bytes(name) + b"/"
         self._ttl_s = ttl_s
-        # Not `__del__`, which would swallow a KeyboardInterrupt that arrives while a used lock is collected.
-        self._unused = finalize(self, client.channel.warn, NEVER_ACQUIRED)
-        self._unused.atexit = False
         self._reset()
         reset_after_fork(self)
 
@@ -170,7 +167,6 @@ class Mutex:
 
     async def _take(self, value: bytes, timeout_s: float | None) -> None:
         """Join the queue and wait until this entry is first. On failure, the entry is removed."""
-        self._unused.detach()
         caller = current_caller()
         if (
             self.lost  # first, because it notices a fork
@@ -191,7 +187,7 @@ class Mutex:
                 codes = (errors.UNAVAILABLE,) if limit_s is None else (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
                 lease = await retry_idempotent(lambda: grant(self._client.channel, self._ttl_s), codes)
                 self._entry = QueueEntry(self._client, self._prefix, lease)
-                await self._entry.take(value)
+                await self._entry.take(value, limit_s is not None)
             except BaseException:
                 await self._leave()
                 raise
@@ -300,7 +296,6 @@ class Lock(Mutex):
 
     async def release(self, *, timeout_s: float | None = None) -> None:
         """Release the lock. Waits at most `timeout_s` (default: 1 s) for the server; then the lease expires instead."""
-        self._unused()
         await self._release(timeout_s)
 
     async def __aenter__(self) -> Lock:
@@ -322,11 +317,8 @@ class Election(Mutex):
     """
 
     def __init__(self, client: KeyClient, name: Data, ttl_s: int, timeout_s: float | None, value: Data | None) -> None:
-        """Without a `value`, the election may be meant only for observing."""
         super().__init__(client, name, ttl_s, timeout_s)
         self._value = as_bytes(value or b"")
-        if value is None:
-            self._unused.detach()
 
     async def campaign(self, value: Data, timeout_s: float | None = None) -> Literal[True]:
         """Wait to become the leader, and publish `value`. After `timeout_s`, withdraw and raise `TimeoutError`."""
@@ -375,7 +367,7 @@ class Election(Mutex):
         if unknown := alias.keys() - {"after_revision"}:
             raise TypeError(f"wait_leader() got an unexpected keyword argument {min(unknown)!r}")
         after_revision = alias.get("after_revision", known if isinstance(known, int) else 0)
-        check_argument("after_revision", after_revision, int)
+        after_revision = check_argument("after_revision", after_revision, int)
         async with self._client.channel.waiting(timeout_s):
             while True:
                 found = await retry_idempotent(lambda: self._oldest(None))
@@ -431,7 +423,6 @@ class Transaction:
         self._writes: dict[bytes, pb.RequestOp] = {}
         self._values: dict[bytes, bytes | None] = {}
         self._revision = 0
-        self._is_sent = False
         self._committed: bool | None = None
 
     async def get(self, key: Data, *, timeout_s: float | None = None) -> bytes | None:
@@ -473,13 +464,8 @@ class Transaction:
             ops.mod_revision(name, "=", 0 if known is None else known.mod_revision)
             for name, known in self._reads.items()
         ]
-        self._is_sent = True
         self._committed = (await self._client.txn(unchanged, self._writes.values(), timeout_s=timeout_s)).succeeded
         return self._committed
-
-    def __del__(self) -> None:
-        if self._writes and not self._is_sent:
-            self._client.channel.warn("a loop over transactions() wrote nothing, because it was left before its end")
 
 
 class Transactions:
@@ -499,7 +485,9 @@ class Transactions:
         self._attempt: Transaction | None = None
 
     def __aiter__(self) -> Transactions:
-        """Start a new loop, so that it cannot commit what an earlier loop left behind."""
+        """Continue a loop that `anext` has begun. Otherwise start a new one, which cannot commit an abandoned pass."""
+        if self._attempt is not None and self._attempt._committed is None:
+            return self
         return Transactions(self._client, self._attempts, self._timeout_s)
 
     async def __anext__(self) -> Transaction:

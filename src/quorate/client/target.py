@@ -32,14 +32,14 @@ class TlsOptions:
 
     def __init__(
         self,
-        ca_file: str | os.PathLike[str] | None = "",
-        cert_file: str | os.PathLike[str] | None = "",
-        key_file: str | os.PathLike[str] | None = "",
+        ca_file: str | bytes | os.PathLike[str] | None = "",
+        cert_file: str | bytes | os.PathLike[str] | None = "",
+        key_file: str | bytes | os.PathLike[str] | None = "",
         skip_verify: bool | None = False,
-        server_name: str | None = "",
+        server_name: str | bytes | None = "",
     ) -> None:
         # Not `checked`, whose imports would slow the start of etcdctl.
-        if skip_verify not in (True, False, None):
+        if skip_verify and skip_verify != 1:
             raise TypeError(f"skip_verify must be True, False or None, not {type(skip_verify).__name__}")
         self.ca_file = _text("ca_file", ca_file)
         self.cert_file = _text("cert_file", cert_file)
@@ -78,10 +78,10 @@ class TlsOptions:
         return context
 
 
-def _text(name: str, value: str | os.PathLike[str] | None) -> str:
-    if not isinstance(value, str | os.PathLike | None):
+def _text(name: str, value: str | bytes | os.PathLike[str] | None) -> str:
+    if value and not isinstance(value, str | bytes | os.PathLike):
         raise TypeError(f"{name} must be str, a path or None, not {type(value).__name__}")
-    return os.fspath(value or "")
+    return os.fsdecode(value or "")
 
 
 class Target:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import enum
 import gc
+import logging
 import math
 import socket
 import threading
@@ -30,7 +31,6 @@ def shared():
 
 @pytest.fixture
 def client(shared):
-    gc.collect()  # earlier tests' objects may warn
     channel._WARNED.clear()
     shared.clear()
     with shared.client() as client:
@@ -74,7 +74,34 @@ def test_none_means_the_default_of_an_option_that_is_off(client, shared, tmp_pat
         {shared.endpoint}, user=None, password=None, connect_timeout_s=None, max_receive_bytes=1e9
     ) as other:
         assert other.users() == ["bytes"]
-    assert TlsOptions(tmp_path, None) == TlsOptions(str(tmp_path))
+    assert TlsOptions(tmp_path, None) == TlsOptions(bytes(tmp_path), False, skip_verify="") == TlsOptions(str(tmp_path))
+    with etcd3.client("127.0.0.1", shared.client_port) as old:
+        assert not old.put("k", "v", prev_kv=None).HasField("prev_kv")
+        assert old.delete("k", prev_kv=None) is True
+        assert list(old.list_alarms(member_id=None)) == []
+
+
+def test_mirror_lacks_keys_of_other_types_and_can_be_logged_before_its_block(client, caplog):
+    client.put("m/k", "v")
+    mirror = client.mirror("m/")
+    logging.getLogger("application").warning("opening %r", mirror)
+    assert caplog.messages == [f"opening {mirror!r}"]
+    with mirror, client.mirror("empty/") as empty:
+        assert (mirror.get(None, "default"), None in mirror, 7 in mirror) == ("default", False, False)
+        assert (bool(mirror), bool(empty)) == (True, False)
+
+
+def test_get_uses_the_range_method_of_a_subclass(client, shared):
+    class Namespaced(Client):
+        async def range(self, key, *args, **options):
+            return await super().range(f"tenant/{key}", *args, **options)
+
+    async def main():
+        async with Namespaced(shared.endpoint) as namespaced:
+            return await namespaced.get("k")
+
+    client.put("tenant/k", "v")
+    assert asyncio.run(main()).value == b"v"
 
 
 def test_waits_return_true(client):
@@ -139,12 +166,16 @@ def test_watcher_cannot_be_entered_after_its_block(client):
         pass
 
 
-def test_wait_for_waits_for_a_mirror_that_another_task_is_opening(shared):
+@pytest.mark.parametrize("delay_s", [0, 0.2])
+def test_wait_for_waits_for_a_mirror_that_another_task_opens(shared, delay_s):
     async def main():
         async with Client(shared.endpoint) as client:
             revision = (await client.put("m/k", "v")).header.revision
             mirror = client.mirror("m/")
-            assert (await asyncio.gather(mirror.__aenter__(), mirror.wait_for(revision)))[1] is True
+            waiting = asyncio.create_task(mirror.wait_for(revision))
+            await asyncio.sleep(delay_s)
+            assert not waiting.done()
+            assert (await asyncio.gather(mirror.__aenter__(), waiting))[1] is True
             assert mirror["m/k"] == b"v"
 
     asyncio.run(main())
@@ -164,10 +195,31 @@ def test_each_transaction_commits_once(client):
     assert [(kv.key, kv.value) for kv in client.scan("", prefix=True)] == [(b"n", b"2")]
 
 
-def leave_transactions(client):
-    for attempt in client.transactions():
-        attempt.put("n", "1")
-        break
+def test_loop_commits_the_attempt_that_next_has_begun(client):
+    loop = client.transactions()
+    next(loop).put("k", "v")
+    assert list(loop) == []
+    assert client.get("k").value == b"v"
+    assert len(list(loop)) == 1
+
+
+def test_correct_programs_log_nothing(client, caplog):
+    with suppress(ValueError):
+        for attempt in client.transactions():
+            attempt.put("aborted", "v")
+            raise ValueError
+    del attempt
+    for key in ("/skydns/org/*", "folder/", (47).to_bytes(4)):
+        client.put(key, "v")
+        with client.mirror(key), client.watch(key):
+            assert [client.delete(key).deleted, client.delete(key).deleted, client.range(key).count] == [1, 0, 0]
+        assert client.barrier(key).wait()
+    client.lock("not needed").release()
+    client.lead("not needed")
+    with client.lock("held"), pytest.raises(TimeoutError):
+        client.lock("held").acquire(timeout_s=0.2)
+    gc.collect()
+    assert not caplog.messages
 
 
 def read_mirror(client, key):
@@ -195,12 +247,7 @@ def watch_nothing(_):
 @pytest.mark.parametrize(
     ("mistake", "words"),
     [
-        (leave_transactions, "wrote nothing"),
         (lambda client: read_mirror(client, "colour"), "include its prefix"),
-        (lambda client: client.lock("unused").release(), "never acquired"),
-        (lambda client: bool(client.lead("unused")), "never acquired"),
-        (lambda client: [client.range("config/"), client.delete("config/")], "selects only itself"),
-        (lambda client: list(client.scan("config/*", prefix=True)), "no wildcard"),
         (lambda client: wait_for_lock(client, "config"), 'the ordinary key "config/colour"'),
         (lambda client: wait_for_lock(client, "held"), "not reentrant"),
         (watch_nothing, "keeps waiting for a connection"),
@@ -211,12 +258,10 @@ def test_likely_mistakes_are_logged_once(client, caplog, mistake, words):
     read_mirror(client, "unknown")
     with client.lock("used") as lock:
         lock.release()
-    client.election("observed")
-    client.range("config/", prefix=True)
     assert not caplog.messages
     with suppress(ClosedError):
         mistake(client)
-    until(lambda: gc.collect() >= 0 and caplog.messages, 30)
+    until(lambda: caplog.messages, 30)
     assert [words in text for text in caplog.messages] == [True]
 
 
@@ -243,4 +288,5 @@ def test_connection_errors_name_the_endpoints(client):
         port = silent.getsockname()[1]
         with etcd3.client("127.0.0.1", port, timeout=0.1) as old, pytest.raises(etcd3.Etcd3Exception) as caught:
             old.get("k")
-    assert str(caught.value.__cause__).endswith(f"(endpoints tried: 127.0.0.1:{port})")
+    cause = caught.value.__cause__
+    assert str(cause) == f"{cause.details()} (endpoints tried: 127.0.0.1:{port})"

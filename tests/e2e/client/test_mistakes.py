@@ -1,4 +1,4 @@
-"""Every public function of `quorate.client` and `quorate.testing` refuses mistakes, and none hangs.
+"""Every public function of `quorate.client` and `quorate.testing` refuses only mistakes, and none hangs.
 
 The functions are found by inspection. A new class, parameter or method fails here until the tables know it.
 """
@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+import os
 import threading
 import typing
 from collections.abc import Iterable
 from contextlib import contextmanager
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -50,6 +52,7 @@ VALID = {
     "success": [],
     "path": "/dev/null/snapshot",
     bytes: "key",
+    typing.Any: "key",
     int: 1,
     float: 1.0,
 }
@@ -62,9 +65,11 @@ WRONG = [
     (7, {int, float}),
     (2.5, {float}),
     (math.nan, set()),
-    (True, {bool}),
+    (True, {bool, int}),
     ([None], set()),
 ]
+# Values that mean the same as a plain one, by the type of the parameter.
+EQUIVALENT = {int: [(MagicMock(), 1), (False, 0), (None, 0)], bool: [("", False), (1, True), (None, False)]}
 ANYTHING = {"default"}  # the default of Mirror.get
 
 
@@ -80,8 +85,7 @@ def parameters(function):
 
 def valid_arguments(function):
     def valid(each):
-        keys = [key for key in (each.name, bytes, int, float) if key == each.name or key in allowed(each.annotation)]
-        return next(VALID[key] for key in keys if key in VALID)
+        return next(VALID[key] for key in VALID if key == each.name or key in allowed(each.annotation))
 
     return {each.name: valid(each) for each in parameters(function) if each.default is each.empty}
 
@@ -90,8 +94,18 @@ def mistakes(function):
     """Yield the name of a parameter, and arguments that are valid except for that one."""
     for each in parameters(function):
         for value, types in WRONG:
-            if not types & allowed(each.annotation):
+            if not (types | {typing.Any}) & allowed(each.annotation):
                 yield each.name, {**valid_arguments(function), each.name: value}
+
+
+def equivalents(function):
+    """Yield pairs of valid arguments that differ only in how one value is written."""
+    for each in parameters(function):
+        for kind in allowed(each.annotation) & EQUIVALENT.keys():
+            for pair in EQUIVALENT[kind]:
+                is_allowed = pair[0] is not None or type(None) in allowed(each.annotation)
+                if is_allowed and (each.name, pair[1]) != ("page_size", 0):
+                    yield [{**valid_arguments(function), each.name: value} for value in pair]
 
 
 def members(kind):
@@ -158,6 +172,49 @@ def test_methods_refuse_wrong_arguments_before_any_request(name, client, finish,
             assert_refuses_mistakes(method, finish)
 
 
+class SentError(Exception):
+    """Takes the place of a request."""
+
+
+def first_request(target, method, arguments, finish):
+    """Call a method, and use the object that it has prepared, up to the first request. Return that request."""
+    try:
+        result = finish(method(**arguments))
+        made = target if result is None else result
+        if name := next((each for each in ("ready", "acquire", "campaign", "commit") if hasattr(made, each)), ""):
+            finish(getattr(made, name)(**valid_arguments(getattr(made, name))))
+        else:
+            finish((anext if hasattr(made, "__anext__") else next)(made))
+    except SentError as sent:
+        return sent.args
+    raise AssertionError(f"{method} has sent nothing")
+
+
+@pytest.mark.parametrize("name", CLASSES)
+def test_equivalent_arguments_send_the_same_request(name, client, finish, monkeypatch):
+    async def unary(_, method, request, *__, **___):
+        raise SentError(method.path, request)
+
+    async def watch(watcher):
+        raise SentError(watcher._request)
+
+    target = finish(MAKERS[name](client))
+    monkeypatch.setattr(Channel, "unary", unary)
+    monkeypatch.setattr(public.Watcher, "_open", watch)
+    monkeypatch.setattr(os, "urandom", bytes)  # for the ID of a lease
+    for method in methods(target):
+        for pair in equivalents(method):
+            odd, plain = (first_request(target, method, each, finish) for each in pair)
+            assert odd == plain, (method, pair)
+
+
+def test_value_may_be_none_only_if_it_is_ignored(client, finish):
+    with pytest.raises(TypeError, match="value must be bytes or str, not None"):
+        finish(client.put("key", None))
+    finish(client.put("key", None, ignore_value=True))
+    assert finish(client.get("key")).value == b"stored"
+
+
 @pytest.mark.parametrize("selection", ["prefix", "from_key"])
 def test_none_as_a_prefix_deletes_nothing(selection, client, finish):
     """The test above trusts the annotations, so it would accept a signature that allows None."""
@@ -172,11 +229,14 @@ def test_constructors_refuse_wrong_arguments(kind):
     assert_refuses_mistakes(kind)
 
 
-def test_builders_refuse_wrong_arguments():
+def test_builders_refuse_wrong_arguments_and_take_equivalent_ones():
     builders = [each for name, each in inspect.getmembers(ops, inspect.isfunction) if each.__module__ == ops.__name__]
     assert ops.delete in builders
     for builder in builders:
         assert_refuses_mistakes(builder)
+        for odd, plain in equivalents(builder):
+            assert builder(**odd) == builder(**plain), odd
+    assert ops.mod_revision("k", "=", None) == ops.mod_revision("k", "=", 0)
 
 
 @pytest.mark.parametrize("name", testing.__all__)
@@ -219,8 +279,8 @@ MUTEX = {
     "wait_lost": (True, True),
 }
 OUTCOMES = {
-    "Mirror": dict.fromkeys(("get", "items", "keys", "snapshot", "values", "wait_for"), NOT_OPEN)
-    | {"revision": (0, ClosedError)},
+    "Mirror": dict.fromkeys(("get", "items", "keys", "snapshot", "values"), NOT_OPEN)
+    | {"revision": (0, ClosedError), "wait_for": (TimeoutError, ClosedError)},
     "Watcher": {
         "close": (None, None),
         "next": (TimeoutError, None),

@@ -16,7 +16,7 @@ import trustme
 from quorate.runtime.tls.info import TlsInfo
 from quorate.testing import EmbeddedMember
 from tests.e2e.docs.blocks import Block, blocks
-from tests.support.oracle import ROOT
+from tests.support.oracle import ROOT, environment
 
 pytest_plugins = ["pytester"]
 
@@ -31,11 +31,12 @@ def name(block: Block) -> str:
     return f"{block.page}-{block.name}"
 
 
-def execute(block: Block, endpoint: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(folder)
+def check_output(block: Block, endpoint: str, folder: Path) -> None:
+    """Run an example as a program. It must print what the page says, and nothing on stderr, not even at its exit."""
     text = block.text.replace(DOCUMENTED_ENDPOINT, endpoint).replace("port=2379", f"port={endpoint.partition(':')[2]}")
-    code = compile(text, f"docs/{block.page}", "exec")
-    exec(code, {"__name__": "page"})
+    command = [sys.executable, "-c", text]
+    done = subprocess.run(command, cwd=folder, env=environment(), capture_output=True, text=True, check=False)
+    assert (done.stderr, done.returncode, done.stdout.splitlines()) == ("", 0, block.prints)
 
 
 @pytest.mark.tier("ci")
@@ -57,18 +58,13 @@ def test_examples_are_found_in_the_pages() -> None:
 
 
 @pytest.mark.parametrize("block", SCRIPTS, ids=name)
-def test_example_prints_its_documented_output(
-    block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_example_prints_its_documented_output(block: Block, tmp_path: Path) -> None:
     with EmbeddedMember() as etcd:
-        execute(block, etcd.endpoint, tmp_path, monkeypatch)
-    assert capsys.readouterr().out.splitlines() == block.prints
+        check_output(block, etcd.endpoint, tmp_path)
 
 
 @pytest.mark.parametrize("block", TLS, ids=name)
-def test_tls_example_prints_its_documented_output(
-    block: Block, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_tls_example_prints_its_documented_output(block: Block, tmp_path: Path) -> None:
     ca = trustme.CA()
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     for issued, file in ((ca.issue_cert("127.0.0.1"), "server"), (ca.issue_cert("me@example.org"), "client")):
@@ -81,15 +77,15 @@ def test_tls_example_prints_its_documented_output(
         client_cert_auth=True,
     )
     with EmbeddedMember(client_tls=tls) as etcd:
-        execute(block, etcd.endpoint, tmp_path, monkeypatch)
-    assert capsys.readouterr().out.splitlines() == block.prints
+        check_output(block, etcd.endpoint, tmp_path)
 
 
 @pytest.mark.parametrize("block", TESTS, ids=name)
-def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester) -> None:
+def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester, caplog) -> None:
     pytester.makepyfile(block.text)
     done = pytester.runpytest_inprocess("-p", "quorate.testing.fixtures", "-p", "no:cacheprovider")
     done.assert_outcomes(passed=block.text.count("def test_"))
+    assert not caplog.messages
 
 
 @pytest.mark.tier("release")

@@ -31,6 +31,7 @@ class RpcError(Exception):
     def __init__(self, code: int, details: str, maybe_applied: bool = False) -> None:
         super().__init__(details)
         self._code = code
+        self._details = details
         self.maybe_applied = maybe_applied
 
     def code(self) -> Any:
@@ -40,7 +41,7 @@ class RpcError(Exception):
         return found if grpc is None else getattr(grpc.StatusCode, found.name)
 
     def details(self) -> str:
-        return str(self)
+        return self._details
 
     def __reduce__(self) -> tuple[Any, ...]:
         build = new_rpc_error if type(self).__module__ == __name__ and type(self) is not RpcError else type(self)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, TypedDict, Unpack, overload
 
-from quorate.base.arguments import check_argument
 from quorate.client.ops import ORDERS, TARGETS
 from quorate.client.ranges import Data, as_bytes, span
 from quorate.compat.etcd3 import transactions
@@ -145,7 +144,6 @@ class KeyClient(BaseClient):
     def _build_put_request(
         self, key: Data, value: Data, lease: Lease | int | None = None, prev_kv: bool = False
     ) -> pb.PutRequest:
-        check_argument("prev_kv", prev_kv, bool)
         return pb.PutRequest(
             key=as_bytes(key), value=as_bytes(value, "value"), lease=lease_to_id(lease), prev_kv=prev_kv
         )
@@ -175,7 +173,6 @@ class KeyClient(BaseClient):
     def _build_delete_request(
         self, key: Data, range_end: Data | None = None, prev_kv: bool = False
     ) -> pb.DeleteRangeRequest:
-        check_argument("prev_kv", prev_kv, bool)
         end = b"" if range_end is None else as_bytes(range_end, "range_end")
         return pb.DeleteRangeRequest(key=as_bytes(key), range_end=end, prev_kv=prev_kv)
 

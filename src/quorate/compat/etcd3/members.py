@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.base.arguments import check_argument
 from quorate.compat.etcd3.base import BaseClient
 from quorate.compat.etcd3.bound import Bound
 from quorate.proto import rpc_pb2 as pb
@@ -97,7 +96,6 @@ class MemberClient(BaseClient):
         return Status(found.version, found.dbSize, leader, found.raftIndex, found.raftTerm)
 
     def _build_alarm_request(self, alarm_action: str, member_id: int, alarm_type: str) -> pb.AlarmRequest:
-        check_argument("member_id", member_id, int)
         if alarm_action not in _ACTIONS:
             raise ValueError(f"Unknown alarm action: {alarm_action}")
         if alarm_type not in _ALARMS:

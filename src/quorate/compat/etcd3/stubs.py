@@ -30,7 +30,9 @@ HASH: Final = Method("/etcdserverpb.Maintenance/Hash", pb.HashResponse.FromStrin
 
 def rpc_error(error: EtcdError) -> RpcError:
     """Convert an EtcdError to the error that grpcio would raise."""
-    return new_rpc_error(error.code, str(error), error.maybe_applied)
+    converted = new_rpc_error(error.code, error.text, error.maybe_applied)
+    converted.args = error.args  # the message may name the endpoints, but `details` does not
+    return converted
 
 
 class Rpc(Generic[Answer]):
