@@ -145,7 +145,7 @@ def budgets() -> list[str]:
             and scales them in proportion. The default is {size(BUDGETS.total())}, or less under a
             [memory limit](#choosing-a-container-memory-limit), and the minimum is {size(limits.MIN_TOTAL_BYTES)}.
             `--max-response-memory-bytes` sets the size of `responses` before that scaling. Memory is allocated only
-            when clients need it. Under a memory limit, three budgets can [borrow more](#the-shared-pool)."""),
+            when clients need it. Under a memory limit, four budgets can [borrow more](#the-shared-pool)."""),
         text("""A refusal has the code `RESOURCE_EXHAUSTED` and names its budget. `proposals` is the exception,
             because clients recognize etcd's error by its text. `quorate_memory_budget_limit_bytes`,
             `quorate_memory_budget_used_bytes` and `quorate_memory_budget_rejections_total` report each budget."""),
@@ -162,7 +162,8 @@ def budgets() -> list[str]:
             waits for it may start again at a later revision. It can wait for as long as slow clients need to read,
             and delays later large reads meanwhile. If a stalled client's responses hold memory that a read
             needs, they are canceled. If another client has borrowed the pool, one client's reads get
-            1/{limits.RESPONSES_SHARES} of this budget.""",
+            1/{limits.RESPONSES_SHARES} of this budget. Large reads of several clients leave
+            1/{limits.RESPONSES_SPARE} of it to small responses.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
             its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}. A waiting password check takes
             {size(password_queue.JOB_BYTES)} of `requests`, and all together may always hold
@@ -174,7 +175,8 @@ def budgets() -> list[str]:
             {duration(CONNECTION.stall_ns)}. If the stalled streams of a connection hold more than
             {size(limits.RESERVE_BYTES)} of an exhausted `unsent_responses` or `watch_revisions` budget, the member
             closes that connection. The threshold is lower if `unsent_responses` cannot give that much to every
-            connection. A watch client then reconnects and resumes without loss.""",
+            connection. A watch client then reconnects and resumes without loss. The kernel's send buffer can hide
+            a client's progress, so one that reads less than 200 kB/s may count as stalled too.""",
         ),
     ]
 
@@ -194,7 +196,8 @@ def pool() -> list[str]:
     return [
         "### The shared pool",
         text(f"""The budgets `requests`, `proposals` and `responses` may exceed their sizes, and one client its share,
-            while all budgets together use less than 1/{memory_limit.POOL} of the memory. The metrics then show a use
+            while all budgets together use less than 1/{memory_limit.POOL} of the memory. So may `token_waits`, up to
+            {size(limits.TOKEN_WAITS_BYTES)}. The metrics then show a use
             above the budget's limit. This pool has {example.pool.limit // MIB} MiB under a limit of 256 MiB.
             When the pool is full, clients still get the guaranteed sizes."""),
         table(
@@ -454,7 +457,7 @@ def flow_control() -> list[str]:
         "## Flow control",
         items(
             f"""A stream produces data only while less than {size(limits.BACKLOG_BYTES)} of it is unread. As in etcd,
-            synced watchers may queue {watch.QUEUED_RESPONSES} further responses of any size, if these leave as much
+            synced watchers may queue {watch.QUEUED_RESPONSES} further responses of any size, if these leave half
             of `unsent_responses` free.
             The backlog of watch streams never delays a get or a put on the same connection.""",
             f"""Up to {CONNECTION.free_streams} backlogged streams never delay any other call. If more streams have a
@@ -518,8 +521,9 @@ def watches() -> list[str]:
             {duration(limits.STALLED_WATCH_NS)} if its client reads nothing. After that the watch is canceled as
             compacted.""",
             f"""A physical compaction shortens that wait to {duration(limits.STALLED_WATCH_NS)} on all members, and a
-            requested defragmentation on its own member. Neither shortens the wait for a long read or the member's
-            backup agent, and a defragmentation does not wait for such a compaction.""",
+            requested defragmentation on its own member. The rest of a long range then moves into `responses`, if it
+            fits. Otherwise the wait stays as long, as it does for `RangeStream` and the member's backup agent. A
+            defragmentation does not wait for such a compaction.""",
         ),
         "## Known limitations",
         items(

@@ -24,8 +24,6 @@ from quorate.proto.insight_pb2 import (
     TimesOfRequest,
     TimesOfResponse,
 )
-from quorate.sched.limit_actions import REFUSED
-from quorate.sched.limit_table import TIMES_OF
 from quorate.sched.scheduler import BLOCKED, DONE, MORE
 from quorate.server.core import Server
 from quorate.wire.rpc import CallJob, Router, ServerCall
@@ -83,7 +81,6 @@ class InsightService:
 
     def times_of(self, call: ServerCall, request: TimesOfRequest) -> None:
         if len(request.revisions) > TIMES_OF_MAX:
-            self._server.budgets.actions.note(TIMES_OF, REFUSED, call.peer())
             call.fail(_TOO_MANY)
             return
         times_ns = [self._server.times.of(revision) for revision in request.revisions]

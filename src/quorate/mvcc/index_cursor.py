@@ -59,10 +59,11 @@ class IndexCursor:
         self._key = key
         self._end = key + b"\x00" if not end else b"" if end == b"\x00" else end
 
-    def pause(self) -> None:
-        """Pin the revision, so that the remaining records are not deleted."""
+    def pause(self, pin: Pin | None = None) -> None:
+        """Pin the revision, with a plain pin by default, so that the remaining records are not deleted."""
         if self._pin is None:
-            self._pin = self._store.pins.add(self.rev)
+            self._pin = pin or Pin(self.rev)
+            self._store.pins.put(self._pin)
 
     def close(self) -> None:
         """Stop reading and release the pin."""

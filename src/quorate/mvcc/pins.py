@@ -2,7 +2,7 @@
 
 It waits for COMPACTION_WAIT_NS at most. A reader that has not finished by then reads its rest into memory, or fails as
 compacted. A compaction that a client waits for is *urgent*. It gives watchers only STALLED_WATCH_NS, which is enough
-for those that lag just because of a burst.
+for those that lag just because of a burst. After that time, a range reads its rest into memory if there is room.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ class Pin:
     def on_compaction_waiting(self) -> None:
         """Called repeatedly while a compaction waits for this pin."""
 
-    def yields(self) -> bool:
-        """Return whether an urgent compaction stops waiting for this pin early."""
-        return False
+    def on_urgent(self) -> bool:
+        """Called repeatedly once an urgent compaction has waited for STALLED_WATCH_NS. Return True to keep the pin."""
+        return True
 
     def on_overdue(self) -> bool:
         """Called repeatedly once the wait is over. Return True while the reader finishes without its client."""
@@ -61,12 +61,6 @@ class Pins:
         self.hashing: list[int] = []
         """The compact revision of each HashKV in progress. Later compactions wait for these hashes."""
         self._pins: dict[Pin, None] = {}
-
-    def add(self, rev: int) -> Pin:
-        """Pin a revision until `remove`."""
-        pin = Pin(rev)
-        self.put(pin)
-        return pin
 
     def put(self, pin: Pin) -> None:
         """Pin the revision `pin.rev`, which may increase, until `remove`."""
@@ -102,7 +96,7 @@ class Pins:
         if waited_ns >= COMPACTION_WAIT_NS:
             awaited = [pin for pin in older if pin.on_overdue()]
         elif urgent and waited_ns >= STALLED_WATCH_NS:
-            awaited = [pin for pin in older if not pin.yields()]
+            awaited = [pin for pin in older if pin.on_urgent()]
         else:
             awaited = older
         if awaited:

@@ -16,7 +16,6 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from quorate.base.units import SECOND
-from quorate.errors import STOPPED
 from quorate.runtime.bind import BACKLOG, address_text
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
@@ -28,7 +27,6 @@ from quorate.sched.limits import Limits
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED
 from quorate.wire.frames import PREFACE
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.http2rpc import RpcStream
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
@@ -165,7 +163,7 @@ class Listener:
             sock.drain()
         for sock in list(self.group.sockets):
             if isinstance(sock.endpoint, ServerConnection):
-                _end_streams(sock.endpoint)
+                sock.endpoint.end_streams()
 
     def stop_accepting(self) -> None:
         if self._server is not None:
@@ -232,14 +230,6 @@ def _eviction_priority(sock: Socket) -> int:
 def _not_found(_: HttpRequest, reply: HttpReply) -> None:
     """Respond like Go's ServeMux."""
     reply.error(404, "404 page not found")
-
-
-def _end_streams(conn: ServerConnection) -> None:
-    """End watch, keepalive and other bidirectional streams with "server stopped", which makes clients fail over."""
-    for stream in list(conn.streams.values()):
-        if not isinstance(stream, RpcStream) or stream.call is None or stream.method.kind != "bidi_stream":
-            continue
-        stream.call.abort(STOPPED)
 
 
 def http_date(seconds: int) -> bytes:

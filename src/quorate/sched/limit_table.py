@@ -34,7 +34,7 @@ class Value:
 
 
 class Limit:
-    """One limit. `remedy` is empty if it changes only how work is done, so that no client fails or waits for long."""
+    """One limit. A threshold, which changes only how work is done, is not declared."""
 
     def __init__(
         self, name: str, kind: str, subject: str, value: Value, *, etcd: str, effect: str, remedy: str
@@ -154,12 +154,6 @@ MEMBER_REQUEST: Final = _declare(Limit(
     etcd="the message size",
     effect="`given member URLs are invalid`",
     remedy="Give the member fewer or shorter peer URLs."))
-TIMES_OF: Final = _declare(Limit(
-    "times_of", GUARD, "Revisions in one `quorate.Insight/TimesOf` request",
-    Value(limits.TIMES_OF_MAX, COUNT),
-    etcd="no such method",
-    effect="`INVALID_ARGUMENT`",
-    remedy="Ask for fewer revisions in each call."))
 JSON_VALUES: Final = _declare(Limit(
     "json_values", GUARD, "Names and values in one JSON request",
     Value(limits.JSON_VALUES_MAX, COUNT, f"{{}}, or {limits.JSON_VALUES_PER_TXN_OP} x `--max-txn-ops`"),
@@ -213,12 +207,6 @@ COMPACTION_WAIT: Final = _declare(Limit(
     effect="The watch is canceled as compacted. The rest of a read moves into `responses`. "
            "If it does not fit, the read fails; with `INTERNAL` if its message has begun.",
     remedy="Make the client read faster, or compact to an older revision."))
-WATCH_RESPONSE: Final = _declare(Limit(
-    "watch_response", GUARD, "Size to which a watch response merges revisions",
-    Value(limits.WATCH_RESPONSE_BYTES, BYTES),
-    etcd="none",
-    effect="Further revisions go into the next response.",
-    remedy=""))
 
 # Guards on a connection.
 
@@ -228,12 +216,6 @@ HEADER_BLOCK: Final = _declare(Limit(
     etcd="16 MiB; 1 MiB with TLS",
     effect=_CLOSED,
     remedy="Send less metadata with each call."))
-FRAME_SIZE: Final = _declare(Limit(
-    "frame_size", GUARD, "Size of an HTTP/2 frame",
-    Value(_CONNECTION.max_frame_bytes, BYTES),
-    etcd="the same; 1 MiB with TLS",
-    effect=_CLOSED,
-    remedy=_BROKEN_CLIENT))
 SETTINGS: Final = _declare(Limit(
     "settings", GUARD, "Settings in one HTTP/2 frame",
     Value(limits.SETTINGS_MAX, COUNT),
@@ -244,7 +226,8 @@ RESETS: Final = _declare(Limit(
     "resets", GUARD, "Streams that are reset before any response, and before their deadline",
     Value(_CONNECTION.reset_burst, COUNT, f"{{}}, then {_CONNECTION.resets_per_second} a second"),
     etcd="none",
-    effect="The member stops reading from the connection until the rate allows more, which delays all its calls.",
+    effect="The member sends GOAWAY, so new calls use a new connection. Open streams stay, but the member reads their "
+           "connection only as fast as the rate allows.",
     remedy="Make the client cancel fewer calls: give them longer deadlines, and pause before a retry."))
 CONTROL_FRAMES: Final = _declare(Limit(
     "control_frames", GUARD, "HTTP/2 control frames beyond those that calls need",
@@ -254,19 +237,6 @@ CONTROL_FRAMES: Final = _declare(Limit(
     etcd="only unread replies",
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
-PING_INTERVAL: Final = _declare(Limit(
-    "ping_interval", GUARD, "Minimum interval between a client's pings",
-    Value(_CONNECTION.min_ping_interval_ns, NS,
-          "{}, or `--grpc-keepalive-min-time`; none with TLS, unless `--listen-client-http-urls` is set"),
-    etcd="the same",
-    effect=f"After more than {_CONNECTION.max_ping_strikes} early pings, the connection is closed: `too_many_pings`.",
-    remedy="Make the client ping less often, and only while it has calls, or lower --grpc-keepalive-min-time."))
-PING_TIMEOUT: Final = _declare(Limit(
-    "ping_timeout", GUARD, "Wait for the reply to a ping, which the member sends after `--grpc-keepalive-interval`",
-    Value(_CONNECTION.keepalive_timeout_ns, NS, "{}, or `--grpc-keepalive-timeout`"),
-    etcd="the same; no ping with TLS",
-    effect=_CLOSED,
-    remedy="If the client is only suspended or slow, raise --grpc-keepalive-timeout."))
 HANDSHAKE: Final = _declare(Limit(
     "handshake", GUARD, "Time that a client may stall its handshake or an HTTP/1.1 header",
     Value(_CONNECTION.handshake_ns, NS),
@@ -291,23 +261,5 @@ TLS_CHAIN: Final = _declare(Limit(
     etcd="none",
     effect="A larger or costlier one waits for [a shared thread](#tls-handshakes).",
     remedy="Make the client send a shorter certificate chain."))
-GZIP_REQUESTS: Final = _declare(Limit(
-    "gzip_requests", GUARD, "Decompressed requests of one connection in one event-loop iteration",
-    Value(limits.DECOMPRESSED_BYTES, BYTES),
-    etcd="none",
-    effect="Further requests wait for the next iteration.",
-    remedy=""))
-GZIP_RESPONSES: Final = _declare(Limit(
-    "gzip_responses", GUARD, "Compressed responses of one listener in one event-loop iteration",
-    Value(limits.COMPRESSED_BYTES, BYTES),
-    etcd="none",
-    effect="Further responses are sent uncompressed.",
-    remedy=""))
-GZIP_RESPONSE_SIZE: Final = _declare(Limit(
-    "gzip_response_size", GUARD, "Size of a response that is compressed",
-    Value(limits.COMPRESSED_RESPONSE_BYTES, BYTES),
-    etcd="none",
-    effect="A larger one is sent uncompressed.",
-    remedy=""))
 
 # fmt: on

@@ -9,7 +9,7 @@ from __future__ import annotations
 from quorate._typing import Callable, Final
 from quorate.base.units import SECOND
 from quorate.sched.limit_actions import CLOSED
-from quorate.sched.limit_table import CONTROL_FRAMES, HANDSHAKE, PARTIAL_INPUT, PING_INTERVAL, PING_TIMEOUT
+from quorate.sched.limit_table import CONTROL_FRAMES, HANDSHAKE, PARTIAL_INPUT
 from quorate.sched.limits import RESERVE_BYTES, Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import TransportStats
@@ -137,7 +137,6 @@ class AbuseLimits(FlowControl):
             self._ping_ns = 0
         elif self._ping_ns:
             if now_ns - self._ping_ns >= limits.keepalive_timeout_ns:
-                self.note(PING_TIMEOUT, CLOSED)
                 self.shut("keepalive ping not answered in time")
         elif limits.keepalive_ns and now_ns - self._active_ns >= limits.keepalive_ns and self.keepalive_wanted():
             self._ping_ns = now_ns
@@ -195,4 +194,4 @@ class PingPolicy:
         if last_ns and now_ns - last_ns < (IDLE_PING_NS if idle else limits.min_ping_interval_ns):
             self._strikes += 1
             if self._strikes > limits.max_ping_strikes:
-                raise Http2Error(frames.ENHANCE_YOUR_CALM, "too_many_pings", PING_INTERVAL)
+                raise Http2Error(frames.ENHANCE_YOUR_CALM, "too_many_pings")

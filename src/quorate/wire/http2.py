@@ -245,7 +245,7 @@ class Connection(AbuseLimits):
             start = at + HEAD_BYTES
             end = start + length
             if length > self._max_frame:
-                raise Http2Error(frames.FRAME_SIZE_ERROR, "frame too large", limit_table.FRAME_SIZE)
+                raise Http2Error(frames.FRAME_SIZE_ERROR, "frame too large")
             if end > size:
                 self._need = HEAD_BYTES + length
                 return at

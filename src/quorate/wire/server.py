@@ -9,9 +9,9 @@ time slice, or after the iteration's deadline. Waiting requests are charged to t
 While many of a client's writes wait for the budget for proposals, its connection gets no more receive window. Those
 writes are complete, so they end without further input. Each response, and each tick, checks the window again.
 
-While the bucket for resets is empty, the connection's input waits. A client that cancels many calls in an outage thus
-keeps its watches, and a flood of resets costs as little as if the connection were closed. The pauses are short. In
-them, calls reach their deadlines, so a client that only cancels calls at their deadline lags by about that deadline.
+While the bucket for resets is empty, the connection's input waits, so a flood of resets costs little. The connection
+also drains. A client that cancels many calls thus moves its new calls to a new connection, where they cannot delay the
+keepalives of the streams that it keeps on this one.
 
 grpc-go estimates the bandwidth-delay product (BDP): whenever it receives DATA and has no such ping outstanding, it
 sends a WINDOW_UPDATE and a PING. With one request in flight, that doubles the reads and writes of both sides. So the
@@ -28,7 +28,7 @@ from quorate import errors
 from quorate.base.gotext import quote
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
-from quorate.sched.limit_actions import DELAY_NS, DELAYED, REFUSED
+from quorate.sched.limit_actions import CLOSED, DELAY_NS, DELAYED, REFUSED
 from quorate.sched.limit_table import HEADERS, PROPOSALS, RESETS, STREAMS, UNSENT_RESPONSES, Limit
 from quorate.sched.limits import DECOMPRESSED_BYTES, QUEUED_CALL_BYTES, Limits
 from quorate.wire import frames
@@ -82,6 +82,7 @@ class ServerConnection(Connection):
         # Drain
         self._refuse_after = frames.MAX_STREAM_ID
         self._drain_ns = 0
+        self._stopping = False  # since `end_streams`
 
     # Requests
 
@@ -155,6 +156,8 @@ class ServerConnection(Connection):
             self.set_deadline(stream, self.clock() + head.timeout_ns)
         if method.stream is not None:
             stream.open(method.stream)
+            if self._stopping:  # it has arrived between the two GOAWAY frames
+                _end_bidi_stream(stream)
         if ended and not stream.done:
             stream.recv_open = False
             stream.received(b"", 0, 0, True)
@@ -232,8 +235,11 @@ class ServerConnection(Connection):
             self.violated(error)
 
     def charge_reset(self) -> None:
-        """Charge a stream that is reset before any response was sent. If the bucket is empty, postpone the input."""
+        """Charge a stream that is reset before any response. If the bucket is empty, drain and postpone the input."""
         if not self._resets.take():
+            if not self.draining:
+                self.note(RESETS, CLOSED)
+                self.drain()
             self._owes_reset = True
             self._input_deferred = True
             self._tick_soon(self.clock())
@@ -335,6 +341,12 @@ class ServerConnection(Connection):
         if not self._settled:
             self.shut("")
 
+    def end_streams(self) -> None:
+        """End the open and all later bidirectional streams, because the listener stops."""
+        self._stopping = True
+        for stream in list(self.streams.values()):
+            _end_bidi_stream(stream)
+
     def drain_acknowledged(self) -> None:
         """Send the second GOAWAY, which names the last stream that will be served."""
         if self.draining and self._refuse_after == frames.MAX_STREAM_ID:
@@ -396,3 +408,9 @@ class ServerConnection(Connection):
         if self._bdp_left and not self.closed:
             self._bdp_left = 0
             self.put(frames.PING_ACK + BDP_PING)
+
+
+def _end_bidi_stream(stream: Stream) -> None:
+    """End a watch, keepalive or other bidirectional stream with "server stopped", which makes clients fail over."""
+    if isinstance(stream, RpcStream) and stream.call is not None and stream.method.kind == "bidi_stream":
+        stream.call.abort(errors.STOPPED)

@@ -19,14 +19,14 @@ _seen: set[Limit] = set()  # by `acts`, in the running test
 
 
 def case(limit: Limit) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Declare a test in which a limit acts. If the limit has a remedy, the test must use `acts`."""
+    """Declare a test in which a limit acts. The test must use `acts`."""
 
     def declare(test: Callable[..., None]) -> Callable[..., None]:
         @functools.wraps(test)
         def checked(*args: Any, **fixtures: Any) -> None:
             _seen.clear()
             test(*args, **fixtures)
-            assert limit in _seen or not limit.remedy, f"the test has not checked that {limit.name} is reported"
+            assert limit in _seen, f"the test has not checked that {limit.name} is reported"
 
         checked.acting = limit
         return checked

@@ -267,6 +267,26 @@ def test_sorted_lists_wait_until_others_have_been_read():
     assert {client.status.get(1) for client in clients} == {OK}
 
 
+@pytest.mark.parametrize(
+    ("config", "megabytes"),
+    [(ServerConfig(max_response_memory_bytes=16 * MIB), 7), (ServerConfig(memory_bytes=128 * MIB), 18)],
+    ids=["flag", "memory limit"],
+)
+def test_small_responses_do_not_wait_behind_a_sorted_list_that_waits(config, megabytes):
+    member = VirtualMember(config)
+    for number in range(megabytes * 10):
+        member.node.put(b"large/%d" % number, bytes(100_000))
+    for number in range(10):
+        member.node.put(b"small/%d" % number, bytes(100_000))
+    begin_sorted_lists(member, b"large", 2)
+    assert member.node.server.reads.responses.queue.first is not None
+    other, begun_ns = H2(member.http2()), member.loop.now_ns
+    load = pb.RequestOp(request_range=pb.RangeRequest(**prefix(b"small")))
+    assert other.call("KV/Txn", pb.TxnRequest(success=[load])) == OK
+    assert other.call("KV/DeleteRange", pb.DeleteRangeRequest(**prefix(b"small"), prev_kv=True)) == OK
+    assert member.loop.now_ns - begun_ns < 2 * SECOND
+
+
 def test_unread_sorted_lists_of_large_values_stay_within_the_budgets():
     member = VirtualMember(ServerConfig(max_client_memory_bytes=MIN_TOTAL_BYTES))
     for number in range(100):

@@ -14,13 +14,14 @@ import pytest
 from google.protobuf import json_format
 
 from quorate.base.protowire import message_field
+from quorate.proto import TIMES_OF_MAX
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.insight_pb2 import TimesOfRequest, TimesOfResponse
 from quorate.runtime.tls import pipe
 from quorate.runtime.tls.info import TlsInfo
 from quorate.sched import limit_table as table
 from quorate.sched.limit_actions import CANCELED, CLOSED, DELAYED, REFUSED
-from quorate.sched.limits import BACKLOG_BYTES, MIB
+from quorate.sched.limits import BACKLOG_BYTES, MIB, WATCH_RESPONSE_BYTES, Limits
 from quorate.wire import frames
 from tests.compat.limits.cases import LIMIT_S, acts, case, count
 from tests.compat.limits.clients import H2, OK, call, post, read_to_end, store
@@ -103,15 +104,13 @@ def test_member_with_too_many_peer_urls_is_refused(member):
     assert updated.members[0].peerURLs == [member.peer_url]
 
 
-@case(table.TIMES_OF)
 def test_times_of_too_many_revisions_are_refused(member):
-    most = table.TIMES_OF.value.number
     with Client(member.endpoint) as client:
         path = "/quorate.Insight/TimesOf"
         times_of = client.channel.unary_unary(path, TimesOfRequest.SerializeToString, TimesOfResponse.FromString)
-        with acts(member, table.TIMES_OF, REFUSED), pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
-            times_of(TimesOfRequest(revisions=[1] * (most + 1)), LIMIT_S)
-        assert len(times_of(TimesOfRequest(revisions=[1] * most), LIMIT_S).unix_nanos) == most
+        with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
+            times_of(TimesOfRequest(revisions=[1] * (TIMES_OF_MAX + 1)), LIMIT_S)
+        assert len(times_of(TimesOfRequest(revisions=[1] * TIMES_OF_MAX), LIMIT_S).unix_nanos) == TIMES_OF_MAX
 
 
 @pytest.mark.tier("release")
@@ -217,7 +216,6 @@ def test_compaction_cancels_a_watcher_that_does_not_read(member, connect):
     assert last().compact_revision == revisions[-1]
 
 
-@case(table.WATCH_RESPONSE)
 def test_history_is_split_into_watch_responses_of_bounded_size(member, connect):
     revisions = store(member, [b"merged"] * 25, 100_000)
     client = H2(connect(member))
@@ -229,7 +227,7 @@ def test_history_is_split_into_watch_responses_of_bounded_size(member, connect):
 
     client.wait(lambda: revisions[-1] in delivered())
     assert delivered() == revisions
-    assert 200_000 < max(map(len, client.responses[stream])) <= table.WATCH_RESPONSE.value.number
+    assert 200_000 < max(map(len, client.responses[stream])) <= WATCH_RESPONSE_BYTES
 
 
 # Guards on a connection
@@ -248,10 +246,10 @@ def test_endless_header_block_closes_the_connection(member, connect):
     assert goaway_after(member, connect(member), table.HEADER_BLOCK, block)[0] == frames.ENHANCE_YOUR_CALM
 
 
-@case(table.FRAME_SIZE)
 def test_too_large_frame_closes_the_connection(member, connect):
-    frame = frames.frame(frames.HEADERS, 0, 1, bytes(table.FRAME_SIZE.value.number + 1))
-    assert goaway_after(member, connect(member), table.FRAME_SIZE, frame)[0] == frames.FRAME_SIZE_ERROR
+    connection = connect(member)
+    connection.send(HELLO + frames.frame(frames.HEADERS, 0, 1, bytes(Limits().max_frame_bytes + 1)))
+    assert goaway_of(read_to_end(connection))[0] == frames.FRAME_SIZE_ERROR
 
 
 @case(table.SETTINGS)
@@ -266,10 +264,10 @@ def test_too_many_control_frames_close_the_connection(member, connect):
     assert goaway_after(member, connect(member), table.CONTROL_FRAMES, flood)[0] == frames.ENHANCE_YOUR_CALM
 
 
-@case(table.PING_INTERVAL)
 def test_frequent_pings_close_the_connection(member, raised, connect):
-    goaway = goaway_after(member, connect(member), table.PING_INTERVAL, FLOODS["PING"] * 5)
-    assert goaway == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
+    connection = connect(member)
+    connection.send(HELLO + FLOODS["PING"] * 5)
+    assert goaway_of(read_to_end(connection)) == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
     client = H2(connect(raised))
     client.watch(b"k")
     for number in range(10):
@@ -278,15 +276,13 @@ def test_frequent_pings_close_the_connection(member, raised, connect):
     assert client.call("KV/Range", GET) == OK
 
 
-@case(table.PING_TIMEOUT)
 def test_unanswered_ping_closes_the_connection(raised, connect):
     suspended = H2(connect(raised))
     suspended.watch(b"k")
     with running("quorate", flags=["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=1s"]) as member:
         connection = connect(member)
-        with acts(member, table.PING_TIMEOUT, CLOSED, connection.address):
-            connection.send(HELLO)
-            assert frames.frame(frames.PING, 0, 0, bytes(8))[:9] in read_to_end(connection)
+        connection.send(HELLO)
+        assert frames.frame(frames.PING, 0, 0, bytes(8))[:9] in read_to_end(connection)
     assert suspended.call("KV/Range", GET) == OK
 
 

@@ -19,8 +19,8 @@ from quorate.wire.headers import encode_fields
 from tests.compat.limits.cases import acts, case, count
 from tests.compat.limits.clients import H2, OK, read_to_end
 from tests.compat.limits.virtual import VirtualMember
-from tests.e2e.attacks.rig import KV, call, headers, rpc_fields
-from tests.support.wire import HELLO, Server
+from tests.e2e.attacks.rig import KV, headers, rpc_fields
+from tests.support.wire import HELLO, Server, goaway_of, grpc_message, split_frames
 from tests.unit.wire.peer import Peer, messages
 
 pytestmark = pytest.mark.tier("ci")
@@ -75,24 +75,48 @@ def test_compaction_cancels_an_unread_list_whose_rest_does_not_fit_into_memory()
         assert reader.finish([stream]) == [(-1, str(frames.INTERNAL_ERROR))]  # its message has begun
 
 
+def paused_list(config: ServerConfig, method: str) -> tuple[VirtualMember, H2, H2]:
+    """Return a member, a client that pauses in a list of 10 MB, and one that waits for a physical compaction."""
+    member = VirtualMember(config)
+    for number in range(100):
+        member.node.put(b"k%d" % number, bytes(100_000))
+    reader, operator = H2(member.http2(), reading=False), H2(member.http2())
+    reader.start(method, pb.RangeRequest(key=b"k", range_end=b"l"))
+    reader.wait(lambda: member.node.server.budgets.unsent.used)
+    member.node.delete(b"k", b"l")
+    with acts(member, table.COMPACTION_WAIT, DELAYED, reader.address):
+        operator.start("KV/Compact", pb.CompactionRequest(revision=member.node.server.store.current_rev, physical=True))
+        operator.flush()
+        member.advance(3 * SECOND)
+    return member, reader, operator
+
+
+@pytest.mark.parametrize(
+    ("method", "memory_bytes", "waits"),
+    [("KV/Range", 14 * MIB, False), ("KV/Range", 4 * MIB, True), ("KV/RangeStream", 14 * MIB, True)],
+)
+@case(table.COMPACTION_WAIT)
+def test_physical_compaction_waits_for_a_paused_list_only_if_that_needs_the_history(method, memory_bytes, waits):
+    member, reader, operator = paused_list(ServerConfig(max_response_memory_bytes=memory_bytes), method)
+    assert member.node.server.store.compactor.busy() == waits
+    reader.reading = True
+    assert reader.finish([1]) == operator.finish([1]) == [OK]
+    assert sum(map(len, reader.responses[1])) > 100 * 100_000
+    assert member.node.server.budgets.responses.used == 0
+
+
 @case(table.RESETS)
-def test_too_many_resets_pause_the_connection(virtual):
+def test_too_many_resets_drain_the_connection_and_keep_its_streams(virtual):
     connection = virtual.http2()
-    streams = range(1, 2 * (table.RESETS.value.number + 1000), 2)
+    streams = range(3, 2 * (table.RESETS.value.number + 1000), 2)
     resets = [headers(each, KV + b"Range") + frames.rst_stream(each, frames.CANCEL) for each in streams]
-    last = call(streams[-1] + 2, KV + b"Put", pb.PutRequest(key=b"k", value=b"v").SerializeToString())
-    with acts(virtual, table.RESETS, DELAYED, connection.address):
-        connection.send(b"".join([HELLO, *resets, last]))
-        virtual.advance(3 * SECOND)
-        assert virtual.node.get(b"k") is None
-        virtual.advance(4 * SECOND)
-    assert virtual.node.get(b"k") == b"v"
-    assert not connection.endpoint.closed
-    for start in range(streams[-1] + 4, streams[-1] + 1000, 200):  # 100 a second
-        virtual.advance(SECOND)
-        for each in range(start, start + 200, 2):
-            connection.send(headers(each, KV + b"Range") + frames.rst_stream(each, frames.CANCEL))
-        assert not connection.endpoint.reading_paused
+    renewal = pb.LeaseKeepAliveRequest(ID=7).SerializeToString()
+    with acts(virtual, table.RESETS, CLOSED, connection.address):
+        connection.send(b"".join([HELLO, headers(1, b"/etcdserverpb.Lease/LeaseKeepAlive"), *resets]))
+        virtual.advance(2 * SECOND)
+    assert goaway_of(connection.read()) == (frames.NO_ERROR, b"")
+    connection.send(frames.frame(frames.DATA, 0, 1, grpc_message(renewal)))
+    assert (frames.DATA, 0, 1) in [each[:3] for each in split_frames(connection.read())]
 
 
 @pytest.mark.parametrize(
@@ -142,7 +166,6 @@ def test_websocket_whose_close_frame_is_not_answered_is_closed(virtual):
 
 @pytest.mark.parametrize("method", ["Bidi", "Unary"])
 @pytest.mark.parametrize("together", [True, False])
-@case(table.GZIP_REQUESTS)
 def test_only_one_large_gzip_message_is_served_per_loop_iteration(method, together):
     """gzip can expand 1000:1, so the number of received bytes does not bound the processing time."""
     server = Server()
@@ -179,7 +202,6 @@ def test_only_one_large_gzip_message_is_served_per_loop_iteration(method, togeth
     assert server.stats.requests.used == 0
 
 
-@case(table.GZIP_RESPONSES)
 def test_gzip_compression_work_is_limited_per_event_loop_iteration():
     peer = Peer()
     size = COMPRESSED_BYTES // 2
@@ -188,7 +210,6 @@ def test_gzip_compression_work_is_limited_per_event_loop_iteration():
         assert messages(peer.data[stream]) == [(flag, b"m" * size) for flag in (1, 1, 0)]
 
 
-@case(table.GZIP_RESPONSE_SIZE)
 def test_response_too_large_to_buffer_is_sent_uncompressed_immediately():
     peer = Peer()
     stream = peer.call(b"", "/test.Echo/Hang", grpc_encoding="gzip")

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from quorate.mvcc.pins import Pin
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.store import StoreOptions
 from quorate.mvcc.watch.group import prefix_end
@@ -422,7 +423,7 @@ def test_queued_compactions_share_one_timeout_when_waiting_for_readers() -> None
         member.store.put(b"a", b"%d" % n, 0, False)
     started_ns = member.loop.monotonic_ns()
     for rev in (3, 5, 7):
-        member.store.pins.add(rev - 1)
+        member.store.pins.put(Pin(rev - 1))
         member.store.compact(rev, lambda: done.append(member.loop.monotonic_ns() - started_ns))
     member.loop.run(100_000)
     assert len(done) == 3

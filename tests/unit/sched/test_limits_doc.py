@@ -19,11 +19,14 @@ INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
     "QUEUED_CALL_BYTES", "QUEUED_READS_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
     "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
-    "drain_ping_ns",
+    "drain_ping_ns", "COMPRESSED_BYTES", "COMPRESSED_RESPONSE_BYTES", "DECOMPRESSED_BYTES",
+    # These are etcd's own, or the range of an argument.
+    "max_frame_bytes", "min_ping_interval_ns", "max_ping_strikes", "keepalive_timeout_ns", "checks_tls_pings",
+    "TIMES_OF_MAX",
 }  # fmt: skip
 # These limits appear on the page, but its generator does not refer to them by name. It reads another constant
 # with the same value.
-INDIRECT = {"HANDSHAKE_NS", "max_concurrent_streams", "streams_grow", "slice_ns", "checks_tls_pings"}
+INDIRECT = {"HANDSHAKE_NS", "max_concurrent_streams", "streams_grow", "slice_ns", "WATCH_RESPONSE_BYTES"}
 
 
 @pytest.mark.tier("ci")

@@ -8,6 +8,7 @@ import gzip
 
 import pytest
 
+from quorate import errors
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import (
@@ -213,38 +214,46 @@ RESETS = {
 @pytest.mark.tier("ci")
 @pytest.mark.parametrize("how", RESETS)
 @pytest.mark.parametrize("streams", [0, 1_000_000])
-def test_rapid_reset_attack_pauses_reading(how, streams):
+@pytest.mark.parametrize("keeps_a_stream", [False, True])
+def test_rapid_reset_attack_pauses_reading_and_starts_no_further_call(how, streams, keeps_a_stream):
     server = connected_server(Limits(max_concurrent_streams=streams))
-    conn, ended = server.conn, server.service.ended
-    flood = [call(stream, b"/test.Echo/Hang") + RESETS[how](stream) for stream in range(1, 22_000, 2)]
+    conn, started = server.conn, server.method("Hang")
+    conn.receive(headers(1, b"/test.Echo/Bidi") if keeps_a_stream else b"")
+    flood = [call(stream, b"/test.Echo/Hang") + RESETS[how](stream) for stream in range(3, 22_002, 2)]
+    output = b""
     for start in range(0, len(flood), 1000):
         conn.receive(b"".join(flood[start : start + 1000]))
-        conn.take_output()
-    assert (len(ended), conn.reading_paused) == (10_001, True)
-    for second in (1, 2, 3):
-        server.wait(1)
-        assert (len(ended), conn.reading_paused) == (10_001 + 200 * second, True)
-    assert server.actions() == {("resets", "delayed"): 2}
-    server.wait(2)
-    assert (len(ended), conn.reading_paused, conn.closed) == (11_000, False, False)
+        output += conn.take_output()
+    assert (started.started, conn.reading_paused) == (10_001, True)
+    assert goaway_of(output) == (frames.NO_ERROR, b"graceful_stop")
+    server.wait(3)  # the attacker ignores that
+    # A bad PRIORITY frame for a refused stream is a connection error.
+    assert (started.started, conn.closed) == (10_001, not keeps_a_stream or how == "provoked by a priority")
+    assert server.actions() == {("resets", "closed"): 1}
 
 
-def test_client_that_cancels_calls_at_their_deadline_lags_by_little_more_than_that():
-    server = connected_server(Limits(max_concurrent_streams=1000))
-    conn, block = server.conn, encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"50m")))
-    unread = []
-    for millisecond in range(4000):  # one call in each, which is canceled after 49
-        stream = 2 * millisecond + 1
-        unread.append(frame(HEADERS, FLAG_END_HEADERS, stream, block) + data(stream, b""))
-        unread[-1] += frame(RST_STREAM, 0, stream - 98, u32(8)) if millisecond >= 49 else b""
-        if not conn.reading_paused:
-            conn.receive(b"".join(unread))
-            unread = []
-        server.clock.now_ns += SECOND // 1000
-        if millisecond % 10 == 0 and 0 < conn.deadline_ns <= server.clock.now_ns:
-            conn.tick(server.clock.now_ns)
+def test_streams_outlive_a_drain_after_resets_but_not_a_stop():
+    server = connected_server(Limits(max_concurrent_streams=10))
+    conn, bidi = server.conn, b"/test.Echo/Bidi"
+    conn.receive(headers(1, bidi))
+    for stream in range(3, 2004, 2):
+        conn.receive(call(stream, b"/test.Echo/Hang") + RESETS["by the client"](stream))
         conn.take_output()
-        assert stream - conn.peer_last_id < 2 * 100
+    assert conn.draining
+
+    def open_before_second_goaway(stream):
+        conn.receive(headers(stream, bidi))
+        server.clock.now_ns += SECOND // 10
+        conn.tick(server.clock.now_ns)
+        conn.take_output()
+        assert conn.peer_last_id == stream
+
+    open_before_second_goaway(2005)
+    assert list(conn.streams) == [1, 2005]
+    conn.drain()
+    conn.end_streams()
+    open_before_second_goaway(2007)
+    assert (list(conn.streams), server.method("Bidi").handled[errors.UNAVAILABLE]) == ([], 3)
 
 
 @pytest.mark.parametrize(("waited_ms", "pauses"), [(199, True), (200, False)])

@@ -482,8 +482,8 @@ class _StreamPin(Pin):
         self._asked_ns = 0  # and when that was
         self._read_ns = 0  # when the client was last seen to read
 
-    def yields(self) -> bool:
-        return not self.for_backup
+    def on_urgent(self) -> bool:
+        return self.for_backup
 
     def renew(self) -> None:
         self.rev = _STALE

@@ -32,7 +32,7 @@ from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
 from quorate.sched.thresholds import thresholds
 from quorate.server.read.reads import Reads
-from quorate.server.read.responses import Responses
+from quorate.server.read.responses import ReadPin, Responses
 from quorate.server.shared.encode import kvs_fields, kvs_length, portions, range_end_fields, revision_header
 from quorate.wire.rpc import ServerCall
 
@@ -133,7 +133,7 @@ class RangeStream(Job):
         except RpcError as refused:
             self._fail(refused)
             return
-        cursor.pause()
+        cursor.pause(ReadPin(cursor.rev, self._shared, self.client))
         self._cursor = cursor
         self._total = cursor.count()
         call.on_drain = self._drained

@@ -15,10 +15,9 @@ from quorate.base.protowire import varint
 from quorate.errors import COMPACTED, RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
 from quorate.mvcc.index_cursor import IndexCursor
-from quorate.mvcc.pins import Pin
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
-from quorate.sched.limits import CLIENT_SLICE_NS
+from quorate.sched.limits import CLIENT_SLICE_NS, RESPONSES_SPARE
 from quorate.sched.scheduler import CLIENT
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
@@ -29,7 +28,7 @@ from quorate.server.kv.key_read import KeyRead, scan_range
 from quorate.server.kv.range_scan import Position, RangeScan
 from quorate.server.kv.ranges import run_get
 from quorate.server.kv.txn import Check, Planning, is_serializable
-from quorate.server.read.responses import Response, Responses
+from quorate.server.read.responses import ReadPin, Response, Responses
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import (
     Headers,
@@ -222,13 +221,20 @@ class Reads:
         job.begin()
 
 
-class _RestPin(Pin):
-    """Tells a range that waits for its client when a compaction cannot wait any longer."""
+class _RestPin(ReadPin):
+    """Tells a range that waits for its client when a compaction is urgent, or cannot wait any longer."""
 
     def __init__(self, rev: int, job: Response) -> None:
-        super().__init__(rev)
+        super().__init__(rev, job.shared, job.client)
+        self.hurried = False  # until the range has found that its rest does not fit
         self.overdue = False
         self._job = job
+
+    def on_urgent(self) -> bool:
+        if not self.counted:
+            self.hurried = True
+            self._job.resume()
+        return super().on_urgent()
 
     def on_overdue(self) -> bool:
         self.overdue = True
@@ -337,7 +343,7 @@ class _RangeJob(Response):
         return fields
 
     def read_ahead(self, call: ServerCall) -> bool:
-        """Buffer the next records if a compaction is overdue. Raises COMPACTED if they do not fit the budget."""
+        """Buffer the next records for a compaction. Raises COMPACTED if it is overdue, and they do not fit."""
         pin = self._pin
         if self._scan.finished:
             self._close_scan()
@@ -345,11 +351,13 @@ class _RangeJob(Response):
         if pin is None:
             pin = self._pin = _RestPin(self._scan.read_rev(), self)
             self._reads.store.pins.put(pin)
-        if not pin.overdue:
+        if not pin.overdue and not pin.hurried:
             return False
-        fields = self.rest() or b""
-        if not self.try_charge(len(fields), self.shared.memory.limit, borrow=True):
+        fields, memory = self.rest() or b"", self.shared.memory
+        fits = self.try_charge(len(fields), memory.limit, borrow=True)
+        if pin.overdue and not fits:
             raise COMPACTED.with_traceback(None)
+        pin.hurried = fits and memory.has_room(memory.limit // RESPONSES_SPARE)
         self.parts.append(fields)
         self.shared.queue.sending(self.client, call)
         return True

@@ -20,9 +20,10 @@ from typing import Final
 
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError, is_fatal
 from quorate.interfaces import Completion
+from quorate.mvcc.pins import Pin
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.sched.limit_actions import CANCELED
+from quorate.sched.limit_actions import CANCELED, DELAYED
 from quorate.sched.limit_table import COMPACTION_WAIT
 from quorate.sched.limits import COMPACTION_WAIT_NS, QUEUED_READS_BYTES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE
@@ -100,6 +101,22 @@ class Responses:
         for part in fields:
             response.add(part)
         _ReadyResponse(self, done, response, written=False).begin()
+
+
+class ReadPin(Pin):
+    """The revision of a response that is being sent. It counts once that it delays an urgent compaction."""
+
+    def __init__(self, rev: int, shared: Responses, client: str) -> None:
+        super().__init__(rev)
+        self.counted = False
+        self._actions = shared.memory.actions
+        self._client = client
+
+    def on_urgent(self) -> bool:
+        if not self.counted:
+            self.counted = True
+            self._actions.note(COMPACTION_WAIT, DELAYED, self._client)
+        return True
 
 
 class _Wait:

@@ -9,6 +9,7 @@ The next first read is the oldest one of the client that holds the least. The fi
 holds less than its own client's other responses. Those are on their way out, so every read gets its turn.
 
 The first read thus waits only for responses that are being sent. If their client has stalled, they are canceled.
+That wait can be long, so a large read leaves a spare part of the budget to small responses while others hold much too.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
 from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
-from quorate.sched.limits import RESPONSES_SHARES, Limits
+from quorate.sched.limits import RESPONSES_SHARES, RESPONSES_SPARE, Limits
 from quorate.sched.scheduler import Job
 from quorate.wire.rpc import ServerCall
 
@@ -73,8 +74,12 @@ class ResponseQueue:
 
     def take(self, client: str, size: int) -> bool:
         """Charge a read's bytes if they are free. The share matters only when another client has borrowed the pool."""
-        memory = self.memory
-        return memory.take(client, size, memory.limit) or memory.borrow(client, size, memory.limit // RESPONSES_SHARES)
+        memory, held = self.memory, self._held(client)
+        share, spare = memory.limit // RESPONSES_SHARES, memory.limit // RESPONSES_SPARE
+        small = spare // 2 if memory.pool is None else share
+        if held + size > small and memory.used - held > small and not memory.has_room(size + spare):
+            return False
+        return memory.take(client, size, memory.limit) or memory.borrow(client, size, share)
 
     def check_size(self, client: str, size: int) -> None:
         """Raise RpcError if a read that needs `size` bytes cannot fit even alone."""
