@@ -232,6 +232,18 @@ def test_rapid_reset_attack_pauses_reading_and_starts_no_further_call(how, strea
     assert server.actions() == {("resets", "closed"): 1}
 
 
+def test_resets_of_open_streams_keep_their_rate_after_the_drain():
+    server = connected_server(Limits(max_concurrent_streams=1000))
+    conn, ended = server.conn, server.service.ended
+    for streams in (range(1, 2001, 2), range(2001, 4001, 2)):
+        conn.receive(b"".join(call(each, b"/test.Echo/Hang") for each in streams))
+        conn.receive(b"".join(RESETS["by the client"](each) for each in streams))
+    for second in (1, 2, 3):
+        server.wait(1)
+        assert (len(ended), conn.reading_paused) == (1001 + 200 * second, True)
+    assert server.actions() == {("resets", "closed"): 1, ("resets", "delayed"): 2}
+
+
 def test_streams_outlive_a_drain_after_resets_but_not_a_stop():
     server = connected_server(Limits(max_concurrent_streams=10))
     conn, bidi = server.conn, b"/test.Echo/Bidi"
