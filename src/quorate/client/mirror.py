@@ -159,7 +159,7 @@ class Mirror(Mapping[bytes, bytes]):
         return len(self._values)
 
     def __bool__(self) -> bool:
-        """Before its block, a mirror must not look empty. It cannot raise either, because `logging` asks."""
+        """Before its block, a mirror must not look empty. Nor may it raise then, because `logging` asks."""
         return not self.revision or len(self) > 0
 
     async def __aenter__(self) -> Mirror:

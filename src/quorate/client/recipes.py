@@ -367,7 +367,7 @@ class Election(Mutex):
         if unknown := alias.keys() - {"after_revision"}:
             raise TypeError(f"wait_leader() got an unexpected keyword argument {min(unknown)!r}")
         after_revision = alias.get("after_revision", known if isinstance(known, int) else 0)
-        after_revision = check_argument("after_revision", after_revision, int)
+        after_revision = check_argument("after_revision", after_revision, int | None) or 0
         async with self._client.channel.waiting(timeout_s):
             while True:
                 found = await retry_idempotent(lambda: self._oldest(None))

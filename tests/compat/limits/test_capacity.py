@@ -287,6 +287,16 @@ def test_small_responses_do_not_wait_behind_a_sorted_list_that_waits(config, meg
     assert member.loop.now_ns - begun_ns < 2 * SECOND
 
 
+def test_sorted_list_that_just_fits_beside_a_paused_one_does_not_wait():
+    member = VirtualMember(ServerConfig(max_response_memory_bytes=16 * MIB))
+    for number in range(50):
+        member.node.put(b"large/%d" % number, bytes(100_000))
+    for _ in range(2):
+        begin_sorted_lists(member, b"large", 1)
+    assert member.node.server.reads.responses.queue.first is None
+    assert count(member, table.RESPONSES, DELAYED) == 0
+
+
 def test_unread_sorted_lists_of_large_values_stay_within_the_budgets():
     member = VirtualMember(ServerConfig(max_client_memory_bytes=MIN_TOTAL_BYTES))
     for number in range(100):

@@ -13,6 +13,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.sched import limit_table as table
 from quorate.sched.limit_actions import CANCELED, CLOSED, DELAYED
 from quorate.sched.limits import COMPRESSED_BYTES, COMPRESSED_RESPONSE_BYTES, MIB
+from quorate.sched.thresholds import thresholds
 from quorate.server.shared.config import ServerConfig
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
@@ -93,10 +94,18 @@ def paused_list(config: ServerConfig, method: str) -> tuple[VirtualMember, H2, H
 
 @pytest.mark.parametrize(
     ("method", "memory_bytes", "waits"),
-    [("KV/Range", 14 * MIB, False), ("KV/Range", 4 * MIB, True), ("KV/RangeStream", 14 * MIB, True)],
+    [
+        ("KV/Range", 48 * MIB, False),
+        ("KV/Range", 14 * MIB, True),  # the rest would leave too little for other clients
+        ("KV/Range", MIB // 8, True),  # not even one step fits
+        ("KV/RangeStream", 48 * MIB, True),
+    ],
 )
 @case(table.COMPACTION_WAIT)
-def test_physical_compaction_waits_for_a_paused_list_only_if_that_needs_the_history(method, memory_bytes, waits):
+def test_physical_compaction_waits_for_a_paused_list_only_if_that_needs_the_history(
+    method, memory_bytes, waits, monkeypatch
+):
+    monkeypatch.setattr(thresholds(), "range_kept_bytes", MIB)
     member, reader, operator = paused_list(ServerConfig(max_response_memory_bytes=memory_bytes), method)
     assert member.node.server.store.compactor.busy() == waits
     reader.reading = True

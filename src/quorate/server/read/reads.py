@@ -17,7 +17,7 @@ from quorate.interfaces import Callback, Completion
 from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
-from quorate.sched.limits import CLIENT_SLICE_NS, RESPONSES_SPARE
+from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
@@ -226,7 +226,7 @@ class _RestPin(ReadPin):
 
     def __init__(self, rev: int, job: Response) -> None:
         super().__init__(rev, job.shared, job.client)
-        self.hurried = False  # until the range has found that its rest does not fit
+        self.hurried = False  # from the first `on_urgent` until the range has found that its rest does not fit
         self.overdue = False
         self._job = job
 
@@ -357,7 +357,7 @@ class _RangeJob(Response):
         fits = self.try_charge(len(fields), memory.limit, borrow=True)
         if pin.overdue and not fits:
             raise COMPACTED.with_traceback(None)
-        pin.hurried = fits and memory.has_room(memory.limit // RESPONSES_SPARE)
+        pin.hurried = fits and memory.has_room(memory.capacity() * 3 // 4)  # other clients need the memory more
         self.parts.append(fields)
         self.shared.queue.sending(self.client, call)
         return True

@@ -300,7 +300,7 @@ class Response(WaitingRead):
         self.needed += size
         more = self.needed - self.short - self.held
         if more > 0:
-            if self.shared.queue.take(self.client, more):
+            if self.shared.queue.take(self, more):
                 self.held += more
             else:
                 self.shared.queue.check_size(self.client, self.held + more)
