@@ -191,8 +191,9 @@ def test_rotation_creates_its_folder_and_prunes_at_the_start(tmp_path: Path) -> 
     path = tmp_path / "new/folder/etcd.log"
     RotatingOutput(str(path), Rotation()).close()
     path.with_name("etcd-2020-01-01T10-00-00.000.log").touch()
+    (other := path.with_name("etcd-2020-13-01T10-00-00.000.log")).touch()
     RotatingOutput(str(path), Rotation(max_age=1)).close()
-    until(lambda: list(path.parent.iterdir()) == [path])
+    until(lambda: set(path.parent.iterdir()) == {path, other})
 
 
 def test_rotated_files_are_compressed_and_expire_by_timestamp_in_name(tmp_path: Path) -> None:

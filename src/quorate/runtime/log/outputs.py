@@ -220,9 +220,10 @@ class RotatingOutput(FileOutput):
         for name in sorted(os.listdir(os.path.dirname(self.path) or ".")):
             match = pattern.match(name)
             if match is not None:
-                parts = time.strptime(match[1], _STAMP)
-                seconds = time.mktime(parts) if self.rotation.local_time else calendar.timegm(parts)
-                found.append((name, seconds + float(match[2])))
+                with suppress(ValueError):  # no date, so it is not a rotated file
+                    parts = time.strptime(match[1], _STAMP)
+                    seconds = time.mktime(parts) if self.rotation.local_time else calendar.timegm(parts)
+                    found.append((name, seconds + float(match[2])))
         return found
 
 
