@@ -522,7 +522,8 @@ def watches() -> list[str]:
             compacted.""",
             f"""A physical compaction shortens that wait to {duration(limits.STALLED_WATCH_NS)} on all members, and a
             requested defragmentation on its own member. The rest of a long range then moves into `responses`, if it
-            leaves three quarters of that budget or the pool free. Otherwise the wait stays as long, as it does for `RangeStream` and the member's backup agent. A
+            leaves three quarters of that budget or the pool free. Otherwise the wait stays as long, as it does for
+            `RangeStream` and the member's backup agent. A
             defragmentation does not wait for such a compaction.""",
         ),
         "## Known limitations",

@@ -9,8 +9,7 @@ import asyncio
 import threading
 from functools import partial
 from types import TracebackType
-from typing import Final, Literal, TypedDict, Unpack
-from weakref import WeakValueDictionary
+from typing import Literal, TypedDict, Unpack
 
 from quorate import errors
 from quorate.base.arguments import check_argument, checked
@@ -28,8 +27,6 @@ from quorate.client.termination import TERMINATION, Stop
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
 
-_ENTRIES: Final[WeakValueDictionary[bytes, QueueEntry]] = WeakValueDictionary()  # those of this process, by key
-
 
 class QueueEntry:
     """An entry in the queue of a lock or election: a key and its lease. The oldest entry is the holder."""
@@ -42,10 +39,8 @@ class QueueEntry:
         self._client = client
         self._prefix = prefix
         self._key_watch: asyncio.Task[None] | None = None  # watches the entry's own key while it is the holder
-        self._caller = current_caller()
-        _ENTRIES[self.key] = self
 
-    async def take(self, value: bytes, has_timeout: bool) -> None:
+    async def take(self, value: bytes) -> None:
         """Join the queue, and return once this entry is first and its key still exists. Raises LeaseLostError.
 
         The two checks are separate reads, because canceling a read-only transaction crashes etcd 3.5.1.
@@ -54,27 +49,18 @@ class QueueEntry:
             await self._join(value)
             before = before_request(self._prefix, self.revision)
             while (found := await retry_idempotent(lambda: self._client.channel.unary(methods.RANGE, before))).kvs:
-                if not has_timeout:
-                    self._advise(found.kvs[0])
+                self._advise(found.kvs[0])
                 await wait_deleted(self._client, found.kvs[0].key, found.header.revision + 1)
             seen = await self._check_own_key()
         self._key_watch = self._client.channel.start_task(self._watch_own_key(seen))
         self.first = True
 
-    @property
-    def _name(self) -> str:
-        return range_text(self._prefix[:-1], b"")
-
     def _advise(self, before: KeyValue) -> None:
-        """Warn if the key that this entry waits for is unlikely to go away."""
-        other = _ENTRIES.get(before.key)
+        """Warn if the key that this entry waits for is no entry of the queue."""
         if not before.lease:
-            reason = f"the ordinary key {range_text(before.key, b'')} has its name as a prefix"
-        elif other is not None and other.first and other._caller is self._caller:
-            reason = f"the same task or thread holds {other._name}, and locks are not reentrant"
-        else:
-            return
-        self._client.channel.warn(f"the lock or election {self._name} may never be free: {reason}")
+            name, key = range_text(self._prefix[:-1], b""), range_text(before.key, b"")
+            reason = f"the ordinary key {key} has its name as a prefix"
+            self._client.channel.warn(f"the lock or election {name} may never be free: {reason}")
 
     async def leave(self, timeout_s: float | None = None) -> None:
         """Leave the queue. An unreachable server delays this only briefly."""
@@ -187,7 +173,7 @@ class Mutex:
                 codes = (errors.UNAVAILABLE,) if limit_s is None else (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
                 lease = await retry_idempotent(lambda: grant(self._client.channel, self._ttl_s), codes)
                 self._entry = QueueEntry(self._client, self._prefix, lease)
-                await self._entry.take(value, limit_s is not None)
+                await self._entry.take(value)
             except BaseException:
                 await self._leave()
                 raise

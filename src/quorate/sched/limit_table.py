@@ -224,7 +224,9 @@ SETTINGS: Final = _declare(Limit(
     remedy=_BROKEN_CLIENT))
 RESETS: Final = _declare(Limit(
     "resets", GUARD, "Streams that are reset before any response, and before their deadline",
-    Value(_CONNECTION.reset_burst, COUNT, f"{{}}, then {_CONNECTION.resets_per_second} a second"),
+    Value(_CONNECTION.reset_burst, COUNT,
+          f"{{}} (at least 1,000 with a lower `--max-concurrent-streams`), "
+          f"then {_CONNECTION.resets_per_second} a second"),
     etcd="none",
     effect="The member sends GOAWAY, so new calls use a new connection. Open streams stay, but the member reads their "
            "connection only as fast as the rate allows.",

@@ -228,14 +228,12 @@ def read_mirror(client, key):
 
 
 def wait_for_lock(client, name):
-    lock = client.lock(name)
-    with client.lock("held/inner"):
-        waiting = threading.Thread(target=lambda: (until(lambda: channel._WARNED, 30), client.close()))
-        waiting.start()
-        try:
-            lock.acquire()
-        finally:
-            waiting.join()
+    waiting = threading.Thread(target=lambda: (until(lambda: channel._WARNED, 30), client.close()))
+    waiting.start()
+    try:
+        client.lock(name).acquire()
+    finally:
+        waiting.join()
 
 
 def watch_nothing(_):
@@ -249,7 +247,6 @@ def watch_nothing(_):
     [
         (lambda client: read_mirror(client, "colour"), "include its prefix"),
         (lambda client: wait_for_lock(client, "config"), 'the ordinary key "config/colour"'),
-        (lambda client: wait_for_lock(client, "held"), "not reentrant"),
         (watch_nothing, "keeps waiting for a connection"),
     ],
 )
