@@ -227,12 +227,10 @@ def read_mirror(client, key):
         assert mirror.get(key) is None
 
 
-def wait_for_lock(client, name):
-    waiting = threading.Thread(target=lambda: (until(lambda: channel._WARNED, 30), client.close()))
+def wait_for_lock(client):
+    waiting = threading.Thread(target=lambda: (until(lambda: channel._WARNED, 30), client.delete("config/colour")))
     waiting.start()
-    try:
-        client.lock(name).acquire()
-    finally:
+    with client.lock("config"):
         waiting.join()
 
 
@@ -246,7 +244,7 @@ def watch_nothing(_):
     ("mistake", "words"),
     [
         (lambda client: read_mirror(client, "colour"), "include its prefix"),
-        (lambda client: wait_for_lock(client, "config"), 'the ordinary key "config/colour"'),
+        (wait_for_lock, 'the ordinary key "config/colour"'),
         (watch_nothing, "keeps waiting for a connection"),
     ],
 )
