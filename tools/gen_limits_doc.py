@@ -162,8 +162,8 @@ def budgets() -> list[str]:
             waits for it may start again at a later revision. It can wait for as long as slow clients need to read,
             and delays later large reads meanwhile. If a stalled client's responses hold memory that a read
             needs, they are canceled. If another client has borrowed the pool, one client's reads get
-            1/{limits.RESPONSES_SHARES} of this budget. A large read that waits leaves
-            1/{limits.RESPONSES_SPARE} of it to small responses.""",
+            1/{limits.RESPONSES_SHARES} of this budget. While a read waits for the pool, other clients' small responses
+            may exceed the pool by 1/{limits.RESPONSES_SPARE} of this budget.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
             its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}. A waiting password check takes
             {size(password_queue.JOB_BYTES)} of `requests`, and all together may always hold
@@ -522,7 +522,7 @@ def watches() -> list[str]:
             compacted.""",
             f"""A physical compaction shortens that wait to {duration(limits.STALLED_WATCH_NS)} on all members, and a
             requested defragmentation on its own member. The rest of a long range then moves into `responses`, if it
-            leaves three quarters of that budget or the pool free. Otherwise the wait stays as long, as it does for
+            leaves half of that budget free. Otherwise the wait stays as long, as it does for
             `RangeStream` and the member's backup agent. A
             defragmentation does not wait for such a compaction.""",
         ),

@@ -52,10 +52,6 @@ class Budget:
             used += borrower.used - borrower.limit
         return used + size <= self.limit or (self.pool is not None and self.pool.lends(size))
 
-    def capacity(self) -> int:
-        """Return the most that fits, if the other budgets leave the pool free."""
-        return self.limit if self.pool is None else max(self.limit, self.pool.limit)
-
     def can_borrow(self) -> bool:
         """Return whether work that has exhausted this budget may wait in the `lender`.
 

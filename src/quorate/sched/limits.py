@@ -35,7 +35,7 @@ PROPOSALS_BYTES: Final = 256 * MIB  # uncommitted writes, which pile up while th
 TOKEN_WAITS_BYTES: Final = 64 * MIB  # calls whose auth token this member has not applied yet
 UNSENT_SHARES: Final = 8  # beyond 1/8 of the budget for unsent responses, a connection's further calls wait
 RESPONSES_SHARES: Final = 2  # one client's reads may use 1/2 of the budget for responses, so that others get some
-RESPONSES_SPARE: Final = 4  # a large read that waits for that budget leaves 1/4 of it to small responses
+RESPONSES_SPARE: Final = 4  # while a read waits for the pool, small responses may exceed it by 1/4 of that budget
 LONG_KEYS_SHARES: Final = 4  # one client may use 1/4 of the budget for long keys
 MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not hold one request
 

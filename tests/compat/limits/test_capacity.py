@@ -267,14 +267,9 @@ def test_sorted_lists_wait_until_others_have_been_read():
     assert {client.status.get(1) for client in clients} == {OK}
 
 
-@pytest.mark.parametrize(
-    ("config", "megabytes"),
-    [(ServerConfig(max_response_memory_bytes=16 * MIB), 7), (ServerConfig(memory_bytes=128 * MIB), 18)],
-    ids=["flag", "memory limit"],
-)
-def test_small_responses_do_not_wait_behind_a_sorted_list_that_waits(config, megabytes):
-    member = VirtualMember(config)
-    for number in range(megabytes * 10):
+def test_small_responses_do_not_wait_behind_a_sorted_list_that_waits_for_the_pool():
+    member = VirtualMember(ServerConfig(memory_bytes=128 * MIB))
+    for number in range(180):
         member.node.put(b"large/%d" % number, bytes(100_000))
     for number in range(10):
         member.node.put(b"small/%d" % number, bytes(100_000))

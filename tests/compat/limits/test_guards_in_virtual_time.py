@@ -95,10 +95,10 @@ def paused_list(config: ServerConfig, method: str) -> tuple[VirtualMember, H2, H
 @pytest.mark.parametrize(
     ("method", "memory_bytes", "waits"),
     [
-        ("KV/Range", 48 * MIB, False),
+        ("KV/Range", 24 * MIB, False),
         ("KV/Range", 14 * MIB, True),  # the rest would leave too little for other clients
         ("KV/Range", MIB // 8, True),  # not even one step fits
-        ("KV/RangeStream", 48 * MIB, True),
+        ("KV/RangeStream", 24 * MIB, True),
     ],
 )
 @case(table.COMPACTION_WAIT)

@@ -357,7 +357,7 @@ class _RangeJob(Response):
         fits = self.try_charge(len(fields), memory.limit, borrow=True)
         if pin.overdue and not fits:
             raise COMPACTED.with_traceback(None)
-        pin.hurried = fits and memory.has_room(memory.capacity() * 3 // 4)  # other clients need the memory more
+        pin.hurried = fits and memory.used <= memory.limit // 2  # as in `_kept`
         self.parts.append(fields)
         self.shared.queue.sending(self.client, call)
         return True

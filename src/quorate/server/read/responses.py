@@ -300,7 +300,7 @@ class Response(WaitingRead):
         self.needed += size
         more = self.needed - self.short - self.held
         if more > 0:
-            if self.shared.queue.take(self, more):
+            if self.shared.queue.take(self.client, more):
                 self.held += more
             else:
                 self.shared.queue.check_size(self.client, self.held + more)
@@ -310,8 +310,8 @@ class Response(WaitingRead):
         """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
         more = max(0, self.needed + size - self.short) - self.held
         if more > 0:
-            memory = self.shared.memory
-            if not (memory.borrow(self.client, more, share) if borrow else memory.take(self.client, more, share)):
+            queue = self.shared.queue
+            if not (queue.borrow(self.client, more, share) if borrow else queue.memory.take(self.client, more, share)):
                 return False
         self.needed += size
         self.held += more

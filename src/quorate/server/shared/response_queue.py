@@ -9,8 +9,8 @@ The next first read is the oldest one of the client that holds the least. The fi
 holds less than its own client's other responses. Those are on their way out, so every read gets its turn.
 
 The first read thus waits only for responses that are being sent. If their client has stalled, they are canceled.
-That wait can be long, so a large read does not wait with the *spare* part of the budget, which small responses need.
-It may use that part only if it never waits. Otherwise it starts again, and leaves that part free.
+That wait can be long, so under a memory limit small responses get a spare part beyond the pool. Large reads cannot
+leave that part free instead: one that fits would then wait, cancel others, or starve.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ class WaitingRead(Job):
 
     since_ns: int = 0  # when it began to wait
     counted: bool = False  # as delayed
-    leaves_spare: bool = False  # since it has found the budget full
 
     def is_canceled(self) -> bool:
         """Return whether the client no longer waits for the response."""
@@ -74,24 +73,29 @@ class ResponseQueue:
         self._hopeful_ns = 0  # when the first read last got memory, or had a response to wait for
         self._ticking = False
 
-    def take(self, read: WaitingRead, size: int) -> bool:
+    def take(self, client: str, size: int) -> bool:
         """Charge a read's bytes if they are free. The share matters only when another client has borrowed the pool."""
-        memory, client = self.memory, read.client
-        if read.leaves_spare and self._needs_spare(client, size):
-            return False
-        return memory.take(client, size, memory.limit) or memory.borrow(client, size, memory.limit // RESPONSES_SHARES)
+        memory = self.memory
+        return memory.take(client, size, memory.limit) or self.borrow(client, size, memory.limit // RESPONSES_SHARES)
 
-    def _needs_spare(self, client: str, size: int) -> bool:
-        """Return whether a large holder, beside another one, would leave too little for small responses."""
-        memory, held = self.memory, self._held(client)
+    def borrow(self, client: str, size: int, share: int) -> bool:
+        """Like `Budget.borrow`. Small responses may also exceed the pool while another client's read waits with it."""
+        memory, first = self.memory, self.first
+        if memory.borrow(client, size, share):
+            return True
+        if first is None or first.client == client or memory.pool is None:
+            return False
         spare = memory.limit // RESPONSES_SPARE
-        small = spare // 2 if memory.pool is None else memory.limit // RESPONSES_SHARES
-        return held + size > small and memory.used - held > small and not memory.has_room(size + spare)
+        if self._held(client) + size > spare or not memory.pool.lends(size - spare):
+            return False
+        memory.release(client, -size)
+        return True
 
     def check_size(self, client: str, size: int) -> None:
         """Raise RpcError if a read that needs `size` bytes cannot fit even alone."""
-        if size > self.memory.capacity():
-            raise self.memory.reject(client)
+        memory = self.memory
+        if size > max(memory.limit, 0 if memory.pool is None else memory.pool.limit):
+            raise memory.reject(client)
 
     def retake(self, read: WaitingRead, size: int, held: int) -> bool:
         """Like `take`, for a read that holds `held` bytes, and has found the budget full.
@@ -100,14 +104,12 @@ class ResponseQueue:
         RpcError if the read cannot fit alone, or if other budgets keep the pool that it needs.
         """
         now_ns = self._loop.monotonic_ns()
-        if self.take(read, size):
+        if self.take(read.client, size):
             if self.first is read:
                 self._hopeful_ns = now_ns
             return True
         self.check_size(read.client, held + size)
         self._note_wait(read)
-        holds_spare = held > 0 and not read.leaves_spare and self._needs_spare(read.client, 0)
-        read.leaves_spare = True
         if self.first is None:
             self.first, self._hopeful_ns = read, now_ns
         if self.first is not read:
@@ -118,7 +120,7 @@ class ResponseQueue:
             raise self.memory.reject(read.client)
         self._cancel_stalled()
         rival = self._next_client()
-        if holds_spare or (rival is not None and self._held(rival) < self._held(read.client) - held):
+        if rival is not None and self._held(rival) < self._held(read.client) - held:
             self.leave(read)
         return False
 
