@@ -9,7 +9,9 @@ from __future__ import annotations
 import logging
 import math
 import queue
+import sys
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
@@ -58,18 +60,28 @@ def _wait_for(condition: threading.Condition, predicate: Callable[[], object], t
     """Like `Condition.wait_for`, whose clock time-machine 2 freezes, and which Ctrl+C does not interrupt on Windows."""
     until_s = math.inf if timeout is None else monotonic() + timeout
     while not predicate() and (left_s := until_s - monotonic()) > 0:
-        condition.wait(min(left_s, 1.0))
+        condition.wait(min(left_s, 1.0 if sys.platform == "win32" else 3600.0))
     return bool(predicate())
 
 
-class _Responses(queue.Queue[WatchResponse | Exception | None]):
+class _Responses:
     """A queue that waits with `_wait_for`."""
 
-    def get(self, block: bool = True, timeout: float | None = None) -> WatchResponse | Exception | None:
-        with self.not_empty:
-            if not _wait_for(self.not_empty, self._qsize, timeout if block else 0):
+    def __init__(self) -> None:
+        self._items: deque[WatchResponse | Exception | None] = deque()
+        self._added = threading.Condition()
+
+    def put(self, item: WatchResponse | Exception | None) -> None:
+        with self._added:
+            self._items.append(item)
+            self._added.notify()
+
+    def get(self, timeout: float | None = None) -> WatchResponse | Exception | None:
+        """Return the oldest item. Raises queue.Empty after the timeout."""
+        with self._added:
+            if not _wait_for(self._added, lambda: self._items, timeout):
                 raise queue.Empty
-            return self._get()
+            return self._items.popleft()
 
 
 class _Inbox:
@@ -77,7 +89,6 @@ class _Inbox:
 
     def __init__(self, create_timeout: float | None = None) -> None:
         self.create_timeout = create_timeout
-        # Not a SimpleQueue: in Python 3.11, its `get` blocks forever if the timeout ends before it begins to wait.
         self.responses = _Responses()
 
     def __call__(self, response: WatchResponse | Exception) -> None:
