@@ -62,6 +62,15 @@ EXTENSIONS = {
     "do(t.txn([], x, [])) with x=None",
     "do(t.txn([], [], x)) with x=None",
 }
+# As released in 0.4.0, None stands for the default of `prev_kv` and `member_id`.
+NONE_AS_DEFAULT = {
+    'c.put("k", "v", None, x) with x=None',
+    'c.delete("k", x) with x=None',
+    'do(t.put("k", "v", None, x)) with x=None',
+    'do(t.delete("k", None, x)) with x=None',
+    "c.create_alarm(x) with x=None",
+    "c.disarm_alarm(x) with x=None",
+}
 
 
 def outcomes(module, path):
@@ -87,4 +96,4 @@ def test_invalid_arguments_write_nothing_where_python_etcd3_raises():
     replacement = outcomes("quorate.compat.etcd3", os.environ.get("PYTHONPATH", ""))
     refused = {case for case, (raised, _) in real.items() if raised}
     assert "c.delete_prefix(x) with x=None" in refused
-    assert {case for case in refused if replacement[case] != [True, False]} == EXTENSIONS
+    assert {case for case in refused if replacement[case] != [True, False]} == EXTENSIONS | NONE_AS_DEFAULT
