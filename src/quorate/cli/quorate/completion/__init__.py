@@ -1,1 +1,0 @@
-"""`quorate completion`: `declaration` has its flags and help, and `command` runs it."""

@@ -1,1 +1,0 @@
-"""`quorate console`: `declaration` has its flags and help, and `command` runs it."""

@@ -1,1 +1,0 @@
-"""`quorate slow`: `declaration` has its flags and help, and `command` runs it."""
