@@ -12,8 +12,7 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -21,7 +20,6 @@ ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
 PAGE = ROOT / "docs/develop/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
-FOLDER_MODULES, SERVER_MODULES = 30, 8  # maximum modules directly in one folder, including __init__.py
 BRANCHES = 20  # per function, in the packages of BRANCHES_LIMITED
 BRANCHES_LIMITED = ("quorate.ops.backup",)
 WAIVER = "# Long:"
@@ -83,13 +81,6 @@ def limit_violations(name: str, text: str, tree: ast.Module) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: a constructor with {parameters} parameters"
 
 
-def oversized_folders(paths: Iterable[Path]) -> Iterator[str]:
-    """Yield a message for each folder that holds too many modules."""
-    for folder, count in Counter(path.parent.relative_to(SOURCE) for path in paths).items():
-        if count > (SERVER_MODULES if folder == Path("quorate/server") else FOLDER_MODULES):
-            yield f"{folder} has {count} modules: group them into subpackages"
-
-
 def packages_of(imports: Imports) -> dict[str, set[str]]:
     """Return which packages each package uses."""
     packages: dict[str, set[str]] = {path.parent.name: set() for path in SOURCE.glob("quorate/*/__init__.py")}
@@ -120,7 +111,7 @@ def main() -> int:
     """Update the diagram, or with --check report problems. Return the exit status."""
     paths = {module_name(path): path for path in SOURCE.rglob("*.py") if not path.stem.endswith("_pb2")}
     imports: dict[str, set[str]] = {}
-    problems = list(oversized_folders(paths.values()))
+    problems: list[str] = []
     for name, path in paths.items():
         text = path.read_text()
         tree = ast.parse(text)

@@ -43,7 +43,7 @@ CLIENT: Final = (
         "fork-in-c-unnoticed",
         "After a fork that runs no Python handlers, as in uWSGI, the child uses its parent's thread and locks.",
         Suite("tests/e2e/client/test_unannounced_fork.py::test_first_use_in_the_child_notices_the_fork[asyncio]"),
-        "client/process.py",
+        "client/fork.py",
         "if _OWNER.process != getpid():\n        _OWNER.reset_once()",
         "pass",
     ),

@@ -7,7 +7,7 @@ Reading order:
   `retry` (idempotent operations), `tracing`.
 - Transport: `target` (endpoints and TLS), `link` (an asyncio connection).
 - The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`, with `callbacks` in other threads.
-- Fork, exit and green threads: `process`.
+- The process: `fork`, and `process` (exit and green threads).
 - For etcdctl: `direct` (a connection without asyncio), `kv_codec` (messages without protobuf).
 
 Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.

@@ -11,10 +11,10 @@ from typing import Any, Self, overload
 
 from quorate.client.aio import Client
 from quorate.client.errors import ClosedError
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease
 from quorate.client.mirror import Default, Mirror
-from quorate.client.process import notice_fork, reset_after_fork
 from quorate.client.ranges import AnyLease, Data, LeaseId
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.retry import retry_idempotent

@@ -34,6 +34,7 @@ from quorate import errors
 from quorate._clock import monotonic
 from quorate.client import methods
 from quorate.client.errors import ClosedError, EtcdError, Unprocessed, deadline_error, public, with_reason
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.link import Link, Stream, connect, one_answer, race
 from quorate.client.method import Message, Method
 from quorate.client.policy import (
@@ -50,7 +51,6 @@ from quorate.client.policy import (
     stale_credentials,
     stale_reason,
 )
-from quorate.client.process import notice_fork, reset_after_fork
 from quorate.client.target import Target, TlsOptions, parse_targets, split_endpoints
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb

@@ -22,10 +22,10 @@ from quorate import errors
 from quorate.base.arguments import checked
 from quorate.client.channel import Channel
 from quorate.client.errors import ClosedError, EtcdError, LeaseLostError
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.link import Link, Stream
 from quorate.client.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from quorate.client.policy import GRACE_S, backoff_s, clock_s
-from quorate.client.process import notice_fork, reset_after_fork
 from quorate.client.ranges import AnyLease
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError

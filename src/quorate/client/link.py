@@ -14,8 +14,9 @@ from typing import Any, Final, TypeVar, cast
 
 from quorate._clock import monotonic_ns
 from quorate.client.errors import GreetingError, Unprocessed
+from quorate.client.fork import reset_after_fork
 from quorate.client.policy import GRACE_S, STAGGER_S, Silence
-from quorate.client.process import in_thread, reset_after_fork
+from quorate.client.process import in_thread
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits

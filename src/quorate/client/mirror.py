@@ -25,9 +25,9 @@ from quorate.base.arguments import checked
 from quorate.client.callbacks import CallbackThread, report
 from quorate.client.caller import WAITING, Caller, current_caller
 from quorate.client.errors import ClosedError, CompactedError, EtcdError, RestoredError
+from quorate.client.fork import inherited_error, notice_fork, reset_after_fork
 from quorate.client.keys import KeyClient
 from quorate.client.policy import backoff_s
-from quorate.client.process import inherited_error, notice_fork, reset_after_fork
 from quorate.client.ranges import Data, as_bytes, range_text
 from quorate.client.retry import is_transient, retry_idempotent
 from quorate.client.watch import SeenCluster

@@ -16,10 +16,10 @@ from quorate.base.arguments import check_argument, checked
 from quorate.client import methods, ops
 from quorate.client.caller import Caller, current_caller
 from quorate.client.errors import ClosedError, CompactedError, EtcdError, LeaseLostError, NoLeaderError
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Guard, Lease, grant
 from quorate.client.policy import BACKOFF_MAX_S
-from quorate.client.process import notice_fork, reset_after_fork
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import Data, LeaseId, as_bytes, range_text
 from quorate.client.retry import retry_idempotent

@@ -27,8 +27,9 @@ from quorate.base.arguments import check_argument
 from quorate.client.caller import WAITING
 from quorate.client.channel import Channel
 from quorate.client.errors import ClosedError, DeadlineError, EtcdError
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.policy import GRACE_S
-from quorate.client.process import new_loop, notice_fork, reset_after_fork
+from quorate.client.process import new_loop
 
 T = TypeVar("T")
 Undo = Callable[[T], Coroutine[Any, Any, None]]

@@ -26,10 +26,10 @@ from quorate.base.arguments import checked
 from quorate.base.permissions import overlap
 from quorate.client.channel import REQUIRE_LEADER, Channel
 from quorate.client.errors import CompactedError, RestoredError, public
+from quorate.client.fork import inherited_error, notice_fork, reset_after_fork
 from quorate.client.link import Stream
 from quorate.client.methods import RANGE, WATCH
 from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch, is_denial
-from quorate.client.process import inherited_error, notice_fork, reset_after_fork
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb

@@ -10,7 +10,7 @@ import uuid
 from contextlib import suppress
 
 from quorate._clock import monotonic
-from quorate.client.process import notice_fork, reset_after_fork
+from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.ranges import Data, as_bytes
 from quorate.compat.etcd3.exceptions import LockTimeoutError, RevisionCompactedError, WatchTimedOut
 from quorate.compat.etcd3.keys import KeyClient

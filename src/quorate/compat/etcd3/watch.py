@@ -23,7 +23,7 @@ from quorate._clock import monotonic
 from quorate.client import CompactedError, EtcdError
 from quorate.client.blocking import BlockingWatcher
 from quorate.client.callbacks import complete
-from quorate.client.process import inherited_error, notice_fork, reset_after_fork
+from quorate.client.fork import inherited_error, notice_fork, reset_after_fork
 from quorate.client.ranges import Data, as_bytes, span
 from quorate.compat.etcd3 import exceptions
 from quorate.compat.etcd3.base import BaseClient, translated
