@@ -81,6 +81,38 @@ def test_restore_is_not_silent_if_the_original_restarts_right_after_a_write_of_t
     assert history.is_split or (crash and "was refused" in locate(world.archive, [history], Target()).warnings[0])
 
 
+def test_agent_notices_a_copy_that_ran_while_it_was_paused(world):
+    world.start()
+    world.archive_write(MINUTE)
+    twin = start_twin(world)
+    original = world.process
+    original.is_paused = True
+    twin.cluster.write(world.rng, world.now_us)
+    world.until(lambda: twin.agent.status().revision == twin.cluster.revision)
+    world.stop(twin)
+    world.wait(5 * MINUTE)
+    original.is_paused = False
+    world.until(lambda: "is split" in original.log, 15 * SECOND)
+
+
+@pytest.mark.parametrize("enabled", [False, True])
+def test_original_takes_one_snapshot_after_that_of_a_copy_with_other_users(world, enabled):
+    def snapshots():
+        return load_histories(world.store)[0].snapshots
+
+    world.cluster.change_users(enabled)
+    world.start()
+    world.archive_write(MINUTE)
+    twin = start_twin(world)
+    world.until(lambda: twin.writer)
+    twin.cluster.change_users(enabled)
+    world.until(lambda: snapshots()[-1].writer == twin.writer.head.writer)
+    world.stop(twin)
+    before = snapshots()
+    world.wait(10 * MINUTE)
+    assert [each.writer for each in snapshots()[len(before) :]] == [world.process.writer.head.writer]
+
+
 def test_agents_of_one_cluster_that_overlap_report_no_split(world):
     processes = [*world.start_members(3), world.start(supervised=False)]
     for number in range(120):

@@ -64,6 +64,15 @@ etcdMemberNotServing:
     an upstream member has no state:
       series: {up: 1, etcd_server_has_leader: 1}
 
+etcdDuplicateMember:
+  fires:
+    two twins serve:
+      series: {quorate_server_twins: 1}
+      description: 1 other process(es) have the cluster ID and member ID of m1.
+  silent:
+    the twin yields:
+      series: {quorate_server_twins: 0x5 1 0x25}
+
 etcdNoLeader:
   fires:
     a member is partitioned:
@@ -472,6 +481,22 @@ etcdBackupNotRunning:
       series: {quorate_backup_last_upload_timestamp_seconds: 0x9 600+60x20}
     a member without backups is down:
       series: {up: 0}
+
+etcdBackupNoActiveAgent:
+  fires:
+    every agent is refused or on standby:
+      series: {quorate_backup_active: 1x10 0x20, 'quorate_backup_active{instance="m2"}': 0}
+      labels: {}
+      description: All backup agents of etcd/ns/app-etcd are on standby, or cannot start.
+    the agent of another cluster is uploading:
+      series: {quorate_backup_active: 0, 'quorate_backup_active{job="other-etcd"}': 1}
+      labels: {}
+      description: All backup agents of etcd/ns/app-etcd are on standby, or cannot start.
+  silent:
+    another member takes over:
+      series: {quorate_backup_active: 1x10 0x20, 'quorate_backup_active{instance="m2"}': 0x12 1x18}
+    backups are off:
+      series: {up: 1}
 
 etcdBackupVerificationFailed:
   fires:

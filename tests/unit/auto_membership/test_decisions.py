@@ -35,6 +35,7 @@ def test_cluster_forms_only_after_all_members_promise_the_plan():
         ({B: replace(PEER, archive_checked=False, note="b failed to restore")}, "b failed to restore"),
         ({B: PEER, C: replace(PEER, name="c", cluster_id=9)}, "c has seen cluster 9"),
         ({B: running(), C: running(cluster_id=8)}, "peers are in different clusters"),
+        ({url: replace(running(), member_id=7, token=at) for at, url in enumerate((B, C), 1)}, "have one member ID"),
     ],
 )
 def test_empty_member_promises_nothing_and_names_the_obstacle(reports, reason):

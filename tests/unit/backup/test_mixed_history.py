@@ -13,9 +13,10 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.frames import EVENTS, Frame
-from quorate.ops.backup.journal import CHECKPOINTS, record_name, write_record
+from quorate.ops.backup.journal import CHECKPOINTS, record_name, write_acknowledgement, write_record, write_split
 from quorate.ops.backup.objects import DAY_US, SECOND_US, Segment
 from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.records import Split
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
@@ -88,16 +89,51 @@ def test_retention_deletes_nothing_from_a_mixed_history():
     assert store.objects == before
 
 
-@pytest.mark.parametrize("deleted", ["^$", "heads/.*a{12}"])
-def test_undo_does_not_read_the_other_cluster(monkeypatch, deleted):
-    async def position_of(_):
-        return Position(0xAA, 20, 2, 20, "new", "", [])
+def connect_undo(monkeypatch, history_id):
+    """Connect undo to a cluster that has compacted all archived revisions."""
 
-    async def divergence(_, position, history, head):
-        return compare(position, history, head, "").objection
+    async def position_of(_):
+        return Position(0xAA, 20, 2, 20, history_id, "", [])
+
+    async def fit_of(_, position, history, head):
+        return compare(position, history, head, "")
 
     monkeypatch.setattr(source, "position_of", position_of)
-    monkeypatch.setattr(source, "divergence", divergence)
+    monkeypatch.setattr(source, "fit_of", fit_of)
+
+
+def test_undo_uses_only_the_chosen_side_of_a_split_after_a_compaction(monkeypatch):
+    connect_undo(monkeypatch, "")
+    store = MemoryStore()
+    original = Uploader(store, "a", OLD, 0).snapshot().until(4)
+    Uploader(store, "b", ROLLED_BACK, 10, tip=original.head).until(9)
+    original.until(6)
+    write_split(store, HISTORY, ("a" * 12, "b" * 12), Split(6, original.now_us, "agent"))
+
+    def undo():
+        archive = Archive(store)
+        asyncio.run(source.Source(None, None, Target(time_us=START_US + DAY_US), archive).read(archive.scratch, None))
+
+    with pytest.raises(source.UndoError, match="side of a split") as refusal:
+        undo()
+    assert all(f"--history={HISTORY}/{writer * 12}" in str(refusal.value) for writer in "ab")
+    write_acknowledgement(store, HISTORY, [f"{HISTORY}/{'a' * 12}"])
+    with pytest.raises(source.UndoError, match=f"give --history: {HISTORY}/b{{12}}$"):
+        undo()
+
+
+def test_prune_keeps_the_snapshot_that_the_newest_changes_descend_from():
+    store = MemoryStore()
+    earlier = Uploader(store, "a", OLD, 0, revision=3).snapshot()
+    Uploader(store, "b", OLD, 1, revision=3, begun_us=START_US).snapshot()
+    later_us = earlier.until(6).now_us + DAY_US
+    prune(Archive(store), load_histories(store)[0], parse_policy("all:1s"), Instant(later_us, later_us))
+    assert restored(store) == OLD[:5]
+
+
+@pytest.mark.parametrize("deleted", ["^$", "heads/.*a{12}"])
+def test_undo_does_not_read_the_other_cluster(monkeypatch, deleted):
+    connect_undo(monkeypatch, "new")
     archive = Archive(mounted_late(last=13))
     delete(archive.store, deleted)
     undo = source.Source(None, None, Target(time_us=START_US + 3 * SECOND_US), archive)

@@ -40,6 +40,16 @@ groups:
             Run `quorate doctor` for the reason. Do not restart, empty or remove the member before that, because it may
             have the only copy of some data. For the states `starting`, `no_quorum` and `files_gone`, see
             `quorate doctor --explain no-leader`. Otherwise see `quorate doctor --explain members-waiting`.
+      - alert: etcdDuplicateMember
+        expr: quorate_server_twins{job=~".*etcd.*"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Several processes serve with one member ID, as separate clusters.
+          description: "{{ $value }} other process(es) have the cluster ID and member ID of {{ $labels.instance }}."
+          runbook: >-
+            Stop the clients' writes, because each process accepts them on its own. See
+            `quorate doctor --explain clusters-differ`.
       - alert: etcdNoLeader
         expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
         for: 1m
@@ -377,6 +387,17 @@ groups:
           runbook: >-
             Start the agent, or read in its log why it cannot reach the store or take a snapshot. See
             `quorate doctor --explain continuous-backup`.
+      - alert: etcdBackupNoActiveAgent
+        # Members on standby also report the uploads of a copy. Members without --backup-url lack this metric.
+        expr: max by (job) (quorate_backup_active) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: None of the cluster's backup agents is uploading.
+          description: "All backup agents of {{ $labels.job }} are on standby, or cannot start."
+          runbook: >-
+            New writes are not backed up. Read the log of the leader's agent: it may refuse an archive to which a copy
+            of the cluster has written. See `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupVerificationFailed
         expr: |
           max by (job) (quorate_backup_verification_failed and time() - quorate_backup_last_upload_timestamp_seconds < 300) == 1

@@ -413,7 +413,7 @@ def _split(history: ArchiveHistory, heads: list[Head], splits: list[tuple[str, s
     for side in sides:
         side.is_chosen = choice in side.writers
     history.lineages = [*[each for each in history.lineages if writers.isdisjoint(each.writers)], *sides]
-    history.mixture = f"the history {history.name} is split: two clusters have written different data to it"
+    history.mixture = f"the history {history.name} is split: two clusters with different data have written to it"
     history.is_split, history.is_decided = True, any(each.is_chosen for each in sides)
 
 
@@ -474,7 +474,8 @@ def _refuse_running_rival(side: ArchiveHistory) -> None:
         if head.writer not in writers and head not in before and not head.stopped:
             raise ArchiveError(
                 f"the cluster of another side, {side.name}/{head.writer}, is still writing to the archive. If it is "
-                "the copy, stop it or give it its own URL; otherwise choose that side"
+                "the copy, stop it or give it its own URL; otherwise choose that side. If one cluster has two agents, "
+                "stop the second agent too"
             )
 
 

@@ -103,7 +103,10 @@ def _decide(archive: Archive, history: ArchiveHistory, policy: Policy, now: Inst
     previous, present = history.horizon, _unexpired(history)
     lost = replace(history, acknowledged=set()).lost_snapshots()  # an acknowledged one still needs its substitute
     known = sorted([*present, *lost])
-    base, corrupt = verified_base(archive, previous, known, present, policy, now)
+    # The newest changes descend from the head's snapshot, and may have no link to a later one of another writer.
+    named = next((each for each in present if each.name == history.head.snapshot), None)
+    candidates = [each for each in present if named is None or each <= named]
+    base, corrupt = verified_base(archive, previous, known, candidates, policy, now)
     intact = [each for each in present if each.name not in corrupt]
     kept = snapshots_to_keep(known, intact, base, history, policy, now)
     horizon = Horizon(base.name if base else "", kept)
@@ -126,7 +129,7 @@ def verified_base(
 ) -> tuple[Snapshot | None, set[str]]:
     """Return the snapshot from which everything is kept, and the names of the corrupt ones. A new base is read back.
 
-    `known` are the snapshots that should exist, and `present` those of them that do.
+    `known` are the snapshots that should exist, and `present` those of them that do and may be the base.
     """
     corrupt = set(previous.corrupt)
     while True:

@@ -1,7 +1,8 @@
 """Decides which history a cluster may write to, and remembers a refusal.
 
-A history belongs to one cluster: the one that has its data (see `continuity`) and one of its addresses, which a writer
-keeps up to date. A copy has the data too, and nothing tells it from a cluster that has moved. So neither continues it.
+A history belongs to one cluster: the one that has its data (see `continuity`) and whose connected member has one of the
+addresses that a writer keeps up to date. A copy has the data too, and nothing tells it from a cluster that has moved.
+So neither continues it.
 
 The cluster is compared with the first of these histories:
 
@@ -19,7 +20,7 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
     6. the history went on after the cluster was refused, or after it was restored          REFUSE
     7. the cluster lacks the history's data, and was not restored from this archive         REFUSE
     8. another cluster is writing to the history (see `is_own`, `_resumed_after`)           REFUSE
-    9. the cluster has the history's data and one of its addresses                          CONTINUE
+    9. the cluster has the history's data, and its member one of the addresses              CONTINUE
     10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
 
 Once the operator has chosen a side of a split history, only that side counts, without its refusals, and 9 is skipped.

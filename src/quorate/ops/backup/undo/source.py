@@ -9,7 +9,7 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, PermissionDeniedError
 from quorate.mvcc.record import key_of, key_value_fields
-from quorate.ops.backup.agent.continuity import divergence, position_of
+from quorate.ops.backup.agent.continuity import fit_of, position_of
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, load_histories, separated
 from quorate.ops.backup.errors import ArchiveError
@@ -95,20 +95,25 @@ class Source:
         for history, why in zip(histories, reasons, strict=True):
             (self._others if why else self._usable).append(history)
         if not self._usable:
-            name = histories[-1].label
+            last = [pair for pair in zip(histories, reasons, strict=True) if pair[0].name == histories[-1].name]
+            refused = "; ".join(f"the archive's history {history.label}: {why}" for history, why in last)
+            flags = " or ".join(f"--history={history.label}" for history, _ in last)
             raise UndoError(
-                f"refusing to use the archive's history {name}: {reasons[-1]}. Check --endpoints and --from. "
-                f"To copy its keys into this cluster anyway, add --history={name}"
+                f"refusing to use {refused}. Check --endpoints and --from. "
+                f"To copy its keys into this cluster anyway, add {flags}"
             )
 
     async def _divergence(self, history: ArchiveHistory) -> str:
         if history.mixture and not history.head.revision:
             return "it is part of a mixed history, and no head is left to show that it is this cluster's"
         try:
-            return await divergence(self._client, await position_of(self._client), history.name, history.head)
+            fit = await fit_of(self._client, await position_of(self._client), history.name, history.head)
         except PermissionDeniedError:
             await self._client.range(self._scope.probe, count_only=True)  # a failed login is reported as such
             return "only a user with the root role can check that it is this cluster's"
+        if history.is_split and not (fit.objection or fit.is_proven or history.is_chosen):
+            return "it is a side of a split, and nothing shows that it is this cluster's"
+        return fit.objection
 
     async def _ask_time(self, time_us: int) -> None:
         try:
