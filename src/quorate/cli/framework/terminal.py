@@ -18,6 +18,7 @@ from typing import TextIO
 from quorate.base.gotext import format_duration
 
 PLAIN, BOLD, DIM, REVERSE, RED, GREEN, YELLOW, CYAN = "", "1", "2", "7", "31", "32", "33", "36"
+DIFF_COLOURS = {"+": GREEN, "-": RED, "@": CYAN}  # by a line's first character
 PERIOD_S = 0.2
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 

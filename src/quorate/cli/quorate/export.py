@@ -1,12 +1,13 @@
-"""`quorate export`: read keys page by page, and print them as a YAML map."""
+"""`quorate export`: read keys from a cluster or a snapshot file, and print them as a YAML map."""
 
 from __future__ import annotations
 
 import asyncio
 import io
+import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import BinaryIO, Final
 
 from quorate import errors
@@ -14,12 +15,16 @@ from quorate.base.gotext import encode
 from quorate.cli.etcdctl.access import access_of, cluster_errors
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
-from quorate.cli.quorate.shared.archive import warn
+from quorate.cli.quorate.shared.archive import explained, warn
+from quorate.cli.quorate.shared.export_file import file_error
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.selection import revision_of, selection_of
-from quorate.client.aio import Client
+from quorate.cli.quorate.shared.snapshot_file import opened_snapshot, snapshot_path
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo.scope import Scope
+from quorate.ops.backup.undo.source import read_file
 from quorate.ops.keys import export, map_writer
 from quorate.ops.keys.paging import Pager
 from quorate.ops.probe.access import Access
@@ -35,41 +40,87 @@ def run(context: Context) -> None:
     context.prepare()
     if context.text("write-out") not in ("simple", "yaml"):
         raise ExitError(BAD_FEATURE, "export writes only YAML; for JSON, use `etcdctl get --prefix PREFIX -w json`")
-    revision, access = revision_of(context), access_of(context)
     key, is_prefix = encode(selection.key or selection.prefixes[0]), not selection.key
-    compacted = {errors.COMPACTED.text: f"{errors.COMPACTED.text}; export a later revision"}
+    if "from" in context.changed:
+        _from_file(context, key, is_prefix)
+        return
+    revision, access = revision_of(context), access_of(context)
+    compacted = {errors.COMPACTED.text: f"{errors.COMPACTED.text}; export a later revision, or use --from FILE"}
     with cluster_errors(context, "export needs a user who may read all selected keys", compacted):
-        asyncio.run(_export(access, key, is_prefix, revision))
+        asyncio.run(_from_cluster(access, key, is_prefix, revision))
 
 
-async def _export(access: Access, key: bytes, is_prefix: bool, revision: int) -> None:
+class _Printer:
+    """Prints an export. Nothing is printed before the first call of `add` or `finish`."""
+
+    def __init__(self, output: BinaryIO, key: bytes, is_prefix: bool) -> None:
+        self._output = output
+        self._key = key
+        self._is_prefix = is_prefix
+        self._start = map_writer.header(key, is_prefix)
+        self._count = self._leased = self._size = 0
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether a key or prefix has selected nothing."""
+        return bool(self._key) and not self._count and not self._leased
+
+    def add(self, key: bytes, value: bytes, lease: int) -> None:
+        if lease:
+            self._leased += 1
+        else:
+            self._count += 1
+            self._write(map_writer.entry(key, value))
+
+    def finish(self, revision: int, has_near_keys: bool) -> None:
+        """Print the end, and the summary. `has_near_keys` tells whether other keys begin with the selected key."""
+        self._write(map_writer.ending(self._count > 0))
+        self._output.flush()
+        skipped = f", and skipped {plural(self._leased, 'key')} with a lease" if self._leased else ""
+        sys.stderr.write(f"Exported {plural(self._count, 'key')} at revision {revision}{skipped}.\n")
+        if self._size > export.BYTES_MAX:
+            warn(f"the file is {export.TOO_LARGE}")
+        if self.is_empty and self._is_prefix:
+            warn(f"no key has the prefix {show_key(self._key)}")
+        elif self.is_empty:
+            near = ", but keys with that prefix exist; add --prefix" if has_near_keys else ""
+            warn(f"there is no key {show_key(self._key)}{near}")
+
+    def _write(self, text: str) -> None:
+        self._size += self._output.write((self._start + text).encode())
+        self._start = ""
+
+
+async def _from_cluster(access: Access, key: bytes, is_prefix: bool, revision: int) -> None:
     async with access.client() as client:
         pager = Pager([span(key, None, prefix=is_prefix)], revision, most=PAGE_KEYS_MAX)
-        start, count, leased, size = map_writer.header(key, is_prefix), 0, 0, 0
         with _output() as output:
+            printer, near = _Printer(output, key, is_prefix), None
             while pager.rest:
-                page = await pager.next_page(client)
-                entries = [map_writer.entry(pair.key, pair.value) for pair in page.kvs if not pair.lease]
-                count, leased = count + len(entries), leased + len(page.kvs) - len(entries)
-                size += output.write((start + "".join(entries)).encode())
-                start = ""
-            size += output.write(map_writer.ending(count > 0).encode())
-            output.flush()
-        skipped = f", and skipped {plural(leased, 'key')} with a lease" if leased else ""
-        sys.stderr.write(f"Exported {plural(count, 'key')} at revision {pager.revision}{skipped}.\n")
-        if size > export.BYTES_MAX:
-            warn(f"the file is {export.TOO_LARGE}")
-        if not count and not leased and key:
-            warn(await _why_empty(client, pager, key, is_prefix))
+                for pair in (await pager.next_page(client)).kvs:
+                    printer.add(pair.key, pair.value, pair.lease)
+            if printer.is_empty and not is_prefix:
+                with suppress(PermissionDeniedError):
+                    near = (await pager.read(client, *span(key, None, prefix=True), limit=1, keys_only=True)).kvs
+            printer.finish(pager.revision, bool(near))
 
 
-async def _why_empty(client: Client, pager: Pager, key: bytes, is_prefix: bool) -> str:
-    if is_prefix:
-        return f"no key has the prefix {show_key(key)}"
-    with suppress(PermissionDeniedError):
-        if (await pager.read(client, *span(key, None, prefix=True), limit=1, keys_only=True)).kvs:
-            return f"there is no key {show_key(key)}, but keys with that prefix exist; add --prefix"
-    return f"there is no key {show_key(key)}"
+def _from_file(context: Context, key: bytes, is_prefix: bool) -> None:
+    if not (path := snapshot_path(context)):
+        given = context.text("from")
+        if os.path.isdir(given) or "://" in given:
+            raise bad_args("--from needs a snapshot file; `quorate restore ARCHIVE --output FILE` makes one")
+        raise file_error(given, "no such snapshot file") if given else bad_args("--from is empty; it needs a file")
+    scope, revision = Scope((key,)) if is_prefix else Scope(keys=frozenset([key])), revision_of(context)
+    with explained(), opened_snapshot(path) as file:
+        keys, origin = read_file(file, scope, revision, Scratch(context.text("work-dir")))
+    for text in origin.warnings:
+        warn(text)
+    with closing(keys), _output() as output:
+        printer = _Printer(output, key, is_prefix)
+        for name, value, lease, _ in keys:
+            printer.add(name, value, lease)
+        printer.finish(origin.revision, origin.near_keys > 0)
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import mmap
 import os
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import compress
 from typing import IO, Final
 
@@ -21,6 +21,7 @@ from google_crc32c import extend, value
 from quorate.errors import CorruptError
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import PUT_LENGTH, main_of, revision_key
+from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES
 from quorate.storage import schema
@@ -37,11 +38,19 @@ Batch = tuple[list[bytes], list[bytes]]
 """Ascending keys of a bucket, and their values."""
 
 
-class Database:
-    """A snapshot file, open for reading. Methods raise CorruptError."""
+def meta_at(file: IO[bytes], offset: int) -> Meta | str:
+    """Return the meta page at an offset, or why it is invalid."""
+    return parse_meta(os.pread(file.fileno(), PAGE_HEADER_SIZE + META_SIZE, offset))
 
-    def __init__(self, file: IO[bytes], name: str) -> None:
-        meta = parse_meta(os.pread(file.fileno(), PAGE_HEADER_SIZE + META_SIZE, 0))  # current in every snapshot
+
+class Database:
+    """A snapshot file, open for reading. Methods raise CorruptError.
+
+    The first meta page is the `current` one in every snapshot, but not in a member's database.
+    """
+
+    def __init__(self, file: IO[bytes], name: str, current: Meta | None = None) -> None:
+        meta = current or meta_at(file, 0)
         self.size = os.fstat(file.fileno()).st_size
         if not isinstance(meta, Meta) or meta.high_water * meta.page_size > self.size:
             raise CorruptError(name, 0, meta if isinstance(meta, str) else "the file is truncated")
@@ -176,6 +185,26 @@ def selected(batches: Iterable[Batch], flags: bytearray, rest: bytes = b"\1") ->
             keys, values = list(compress(keys, mask)), list(compress(values, mask))
         if keys:
             yield keys, values
+
+
+def key_values(records: Callable[[str], Iterable[Batch]], revision: int, scratch: Scratch) -> Iterator[bytes]:
+    """Iterate over the encoded mvccpb.KeyValue of each key that exists at a revision, in the order of revisions.
+
+    `records` iterates over the `key` bucket, and gets the name of the stage.
+    """
+    live = live_records(records("Indexing"), revision, scratch)
+    for _, values in selected(records("Reading keys"), live, rest=b"\0"):
+        yield from filter(None, values)  # a bumped revision has an empty record
+
+
+def with_progress(batches: Iterable[Batch], stage: str, size: int, progress: Progress) -> Iterator[Batch]:
+    """Iterate over batches of at most `size` bytes in all, and report the progress."""
+    done = 0
+    for batch in batches:
+        yield batch
+        done += sum(map(len, batch[1]))
+        progress(stage, done, size)
+    progress(stage, size, size)
 
 
 def hash_kv(database: Database, compact_revision: int, scratch: Scratch) -> int:

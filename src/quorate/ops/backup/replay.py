@@ -22,7 +22,7 @@ from quorate.ops.backup.ancestry.descent import Descent
 from quorate.ops.backup.ancestry.overlap import Overlaps
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.catalog import ArchiveHistory
-from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
+from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, key_values, with_progress
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named, parse_name, show_time
@@ -81,12 +81,7 @@ class State:
 
     def records(self, stage: str) -> Iterator[Batch]:
         """Iterate over the `key` bucket as it would be without compactions since the snapshot."""
-        done = 0
-        for batch in self._batches():
-            yield batch
-            done += sum(map(len, batch[1]))
-            self.archive.progress(stage, done, self.size)
-        self.archive.progress(stage, self.size, self.size)
+        return with_progress(self._batches(), stage, self.size, self.archive.progress)
 
     def _batches(self) -> Iterator[Batch]:
         yield from self.database.batches(schema.KEY)
@@ -95,9 +90,7 @@ class State:
 
     def key_values(self) -> Iterator[bytes]:
         """Iterate over the encoded mvccpb.KeyValue of each key that exists at the point, in the order of revisions."""
-        live = live_records(self.records("Indexing"), self.revision, self.archive.scratch)
-        for _, values in selected(self.records("Reading keys"), live):
-            yield from filter(None, values)  # a bumped revision has an empty record
+        return key_values(self.records, self.revision, self.archive.scratch)
 
     def replay(self) -> None:
         """Read the segments. Raises ArchiveError unless they reach the point."""

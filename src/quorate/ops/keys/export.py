@@ -8,6 +8,7 @@ relied on: jq rounds 64-bit integers, and a filter leaves `count` as it was. Err
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from base64 import b64decode, b64encode
@@ -33,6 +34,7 @@ _ENTRY_FIELDS: Final = frozenset(("key", "value", *_NUMBERS))
 _FILE_FIELDS: Final = frozenset(("header", "kvs", "more", "count"))
 _OR_MAP: Final = ", or a YAML or JSON map of keys to values"
 _JSON_START: Final = re.compile(r'\s*+(\[|\{\s*+("|\}|\Z))')
+_CONFLICT: Final = re.compile(r"^(?:<{7} |>{7} |\|{7} |={7}\r?$)", re.MULTILINE)  # git's markers
 _OTHER_OUTPUT: Final = re.compile(r'"ClusterID" : \d|Error: [^\n]*+\s*+\Z')  # of etcdctl; both are valid YAML maps
 
 
@@ -65,6 +67,13 @@ class Export:
         else:
             raise ExportError(f"the key {_show(key)} would be empty without its prefix")
 
+    def keys_hash(self) -> str:
+        """Return a short hash of the keys to import, without their values."""
+        digest = hashlib.sha256()
+        for key in sorted(self.values):
+            digest.update(b"%d %b" % (len(key), key))
+        return digest.hexdigest()[:8]
+
 
 @dataclass
 class _Repeated:
@@ -74,18 +83,24 @@ class _Repeated:
     fields: dict[str, Any]
 
 
-def read_export(data: bytes, source: bytes = b"", destination: bytes = b"") -> Export:
-    """Check a whole file, and return its keys with the prefix `source` changed to `destination`. Raises ExportError."""
+def read_export(data: bytes, source: bytes = b"", destination: bytes = b"", is_revert: bool = False) -> Export:
+    """Check a whole file, and return its keys with the prefix `source` changed to `destination`. Raises ExportError.
+
+    With `is_revert`, values are read as every earlier release has imported them.
+    """
     text = _text_of(data)
+    if conflict := _CONFLICT.search(text):
+        line = 1 + text.count("\n", 0, conflict.start())
+        raise ExportError(f"line {line}: the file has a merge conflict; resolve it, and remove its markers")
     if _JSON_START.match(text) or _OTHER_OUTPUT.match(text):
         document = _parse(text)
         if _is_from_etcdctl(document):
             export = _read_entries(document, source, destination)
         else:
             del document
-            export = _read_map(text, source, destination, is_json=True)
+            export = _read_map(text, source, destination, is_json=True, is_revert=is_revert)
     else:
-        export = _read_map(text, source, destination, is_json=False)
+        export = _read_map(text, source, destination, is_json=False, is_revert=is_revert)
     if export.outside.count and not export.values and not export.leased.count:
         raise ExportError(f"no key has the prefix {_show(source)}; the first key is {_show(export.outside.named[0])}")
     return export
@@ -99,8 +114,8 @@ def _is_from_etcdctl(document: Any) -> bool:
     return isinstance(fields.get("header"), dict | _Repeated) or not isinstance(fields.get("kvs", ""), str | float)
 
 
-def _read_map(text: str, source: bytes, destination: bytes, is_json: bool) -> Export:
-    export, reader = Export(), MapReader(text, BYTES_MAX)
+def _read_map(text: str, source: bytes, destination: bytes, is_json: bool, is_revert: bool) -> Export:
+    export, reader = Export(), MapReader(text, BYTES_MAX, allows_tight_comments=is_revert)
     try:
         for key, value, position in reader.entries(is_json):
             try:

@@ -16,16 +16,20 @@ import yaml
 
 from quorate.ops.keys.map_writer import END_MARKER, HEADER
 
-CUT_SHORT: Final = f"the export was cut short: it lacks the last line, {END_MARKER!r}; export again"
+CUT_SHORT: Final = (
+    f"the export was cut short: it lacks the line {END_MARKER!r}; export again. If an editor such as yq has removed "
+    "that line, add it at the end"
+)
 
 _TAG: Final = "tag:yaml.org,2002:"
-_NESTED: Final = "a nested map or list cannot be imported; put it in quotes, or write it as a block scalar (|)"
+_NESTED: Final = "a nested map or list cannot be imported; write each key in full, as in {}. To store it as text, {}"
 _QUOTE: Final = "put the text in quotes"
 _MARKS: Final = re.compile(
     rf"(?:^|(?<=\r))[ \t]*+(?:{HEADER} (prefix|key) ([^\r\n]*)|{END_MARKER}[ \t]*+(?=[\r\n]))", re.MULTILINE
 )
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _QUOTED_INPUT: Final = re.compile(r", but (found|got).*|(?<=character) ['\"].*['\"]|(?<=handle) .*|codec .*")
+_TIGHT_COMMENT: Final = re.compile(r"[ \t]*+#\S")
 _JSON_TOKEN: Final = re.compile(r'[{\["]|[^\s,:}]+')
 
 
@@ -45,12 +49,16 @@ class Exported(NamedTuple):
 
 
 class MapReader:
-    """Reads one text. Its methods raise MapError."""
+    """Reads one text. Its methods raise MapError.
 
-    def __init__(self, text: str, bytes_max: int) -> None:
+    YAML takes `key: #00ff00` for an empty value and a comment. That is refused, unless `allows_tight_comments`.
+    """
+
+    def __init__(self, text: str, bytes_max: int, allows_tight_comments: bool) -> None:
         self.exported: Exported | None = None  # valid after the last entry
         self._text = text if text.endswith("\n") else text + "\n"  # or a last block scalar would lose its line break
         self._bytes_max = bytes_max
+        self._allows_tight_comments = allows_tight_comments
         self._marks = _MARKS.finditer(self._text)
         self._mark = next(self._marks, None)
         self._has_ended = False
@@ -86,7 +94,7 @@ class MapReader:
         while token := _JSON_TOKEN.search(self._text, end):
             text, (at, end) = token[0], token.span()
             if text in ("{", "["):
-                raise self.error_at(at, "a nested map or list cannot be imported; write it as a string")
+                raise self.error_at(at, _NESTED.format('"/app/db/url": "VALUE"', "write it as a string"))
             if text == '"':
                 text, end = decoder.raw_decode(self._text, at)
             yield self._encode(text, at), at
@@ -101,8 +109,6 @@ class MapReader:
             if not isinstance(event, yaml.NodeEvent):
                 continue
             self._pass_marks(at, end)
-            if self._has_ended:
-                raise self.error_at(at, f"a key follows {END_MARKER!r}; move that line to the end of the file")
             if not has_map:
                 self._check_root(event, at)
                 has_map = True
@@ -112,7 +118,7 @@ class MapReader:
                     anchors[event.anchor] = data
                 yield data, at
             elif not isinstance(event, yaml.AliasEvent):
-                raise self.error_at(at, _NESTED)
+                raise self.error_at(at, _NESTED.format("/app/db/url: VALUE", "use quotes or a block scalar (|)"))
             elif event.anchor in anchors:
                 yield anchors[event.anchor], at
             else:
@@ -150,7 +156,10 @@ class MapReader:
         else:
             raise self.error_at(at, "expected a map, with lines such as KEY: VALUE")
 
-    def _bytes_of(self, event: yaml.ScalarEvent, at: int) -> bytes:
+    def _bytes_of(self, event: Any, at: int) -> bytes:
+        is_omitted = not event.value and not event.style
+        if is_omitted and not self._allows_tight_comments and _TIGHT_COMMENT.match(self._text, event.end_mark.index):
+            raise self.error_at(at, f'# begins a comment, so the value is empty; {_QUOTE}, or write "" before the #')
         if event.tag in (None, f"{_TAG}str"):
             return self._encode(event.value, at)
         if event.tag != f"{_TAG}binary":

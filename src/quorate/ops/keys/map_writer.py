@@ -18,6 +18,7 @@ BINARY_LINE_BYTES: Final = 57  # 76 characters of base64
 # Characters that YAML forbids or takes for line breaks, and those that hide or reorder text in an editor.
 _HIDDEN: Final = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u200b\u2028-\u202e\u2066-\u2069\ufeff\ufffe\uffff"
 _NOT_IN_BLOCK: Final = re.compile(rf"[{_HIDDEN}]|[ \t]$", re.MULTILINE)  # editors strip trailing spaces
+_NOT_IN_SINGLE_QUOTES: Final = re.compile(rf"[{_HIDDEN}\t\n]")
 _ESCAPED: Final = re.compile(rf'[{_HIDDEN}\t\n"\\]')
 _ESCAPES: Final = {"\t": r"\t", "\n": r"\n", "\r": r"\r", '"': r"\"", "\\": r"\\"}
 _PLAIN: Final = re.compile(r"[A-Za-z/][-A-Za-z0-9_./@+=,: ]*(?<![: ])")
@@ -27,13 +28,13 @@ _LINE: Final = re.compile(r"[^\n]*\n|[^\n]+")
 
 def header(key: bytes, is_prefix: bool) -> str:
     """Return the first line, which names what was exported as a JSON string or in base64."""
-    text = _text_of(key)
+    text = text_of(key)
     return f"{HEADER} {'prefix' if is_prefix else 'key'} {_binary(key) if text is None else _quoted(text)}\n"
 
 
 def entry(key: bytes, value: bytes) -> str:
     """Return the lines of one key."""
-    text = _text_of(key)
+    text = text_of(key)
     name = _binary(key) if text is None else _one_line(text)
     if len(name.encode()) > SIMPLE_KEY_BYTES:
         name = f"? {name}\n"
@@ -45,7 +46,8 @@ def ending(has_keys: bool) -> str:
     return f"{END_MARKER}\n" if has_keys else f"{{}}\n{END_MARKER}\n"
 
 
-def _text_of(data: bytes) -> str | None:
+def text_of(data: bytes) -> str | None:
+    """Return the text of a key or value, or None if it is binary."""
     try:
         return None if b"\0" in data else data.decode()
     except UnicodeDecodeError:
@@ -53,9 +55,11 @@ def _text_of(data: bytes) -> str | None:
 
 
 def _value(value: bytes) -> str:
-    text = _text_of(value)
+    text = text_of(value)
     if text is None:
         return _binary(value) if len(value) <= BINARY_LINE_BYTES else f"!!binary {_block(encodebytes(value).decode())}"
+    if '"' in text and not _NOT_IN_SINGLE_QUOTES.search(text):  # such as JSON
+        return "'" + text.replace("'", "''") + "'"
     if "\n" not in text or not text.strip(" \t\n"):
         return _one_line(text)
     if not _NOT_IN_BLOCK.search(text):

@@ -79,6 +79,7 @@ class Writer:
         self.written = dict.fromkeys(ACTIONS, 0)
         self.skipped = {reason: Keys() for reason in (CHANGED, LEASE_ENDED, TOO_LARGE)}
         self.in_doubt = False  # a transaction that is not counted in `written` may have been applied
+        self.wrote_lease = False  # a key that is counted in `written` got a lease
         self.ended_leases: set[int] = set()  # steps with these leases are skipped
         self._skip_forbidden_leases = skip_forbidden_leases
         self._ops_max = OPS_MAX
@@ -116,7 +117,11 @@ class Writer:
             return
         self.in_doubt = False
         for step in batch:
-            self.written[step.action] += 1
+            self._count(step)
+
+    def _count(self, step: Step) -> None:
+        self.written[step.action] += 1
+        self.wrote_lease |= bool(step.lease)
 
     async def _commit(self, client: Client, batch: list[Step]) -> bool:
         """Return whether the comparisons held. They make it safe to retry a transaction whose outcome is unknown."""
@@ -146,7 +151,7 @@ class Writer:
             if (now.mod_revision if now else 0) == step.seen:
                 valid.append(step)
             elif (now and (now.value, now.lease)) == wanted:  # by an earlier attempt, or by another client
-                self.written[step.action] += 1
+                self._count(step)
             else:
                 self.skipped[CHANGED].add(step.key)
         return valid

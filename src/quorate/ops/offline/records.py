@@ -31,9 +31,12 @@ PROBLEMS_MAX: Final = 20
 
 
 class RecordCheck:
-    """Checks the bucket's pairs in ascending order. `malformed` lists undecodable records, `problems` violations."""
+    """Checks the bucket's pairs in ascending order. `malformed` lists undecodable records, `problems` violations.
 
-    def __init__(self, compacted: int) -> None:
+    Without `tracks_keys`, memory is constant: `live` and `leases` stay empty, and a key's records are not compared.
+    """
+
+    def __init__(self, compacted: int, tracks_keys: bool = True) -> None:
         self.revision = 0
         self.live: set[bytes] = set()
         self.malformed: list[str] = []
@@ -41,6 +44,7 @@ class RecordCheck:
         self.leases: dict[bytes, int] = {}
         self.more = 0  # problems beyond PROBLEMS_MAX
         self.compacted = compacted  # the highest revision for which a compaction was scheduled
+        self._tracks_keys = tracks_keys
         self._sub = 0
         self._converted = True  # all records so far may have been converted from v2
         self._histories: dict[bytes, tuple[int, int]] = {}  # create revision and version, zeros after a tombstone
@@ -108,6 +112,8 @@ class RecordCheck:
         if is_tombstone(key):
             if value != encode_tombstone(name):
                 self._note(self.problems, f"revision {_shown(key)}: the tombstone holds more than a key")
+            if not self._tracks_keys:
+                return
             if main > self.compacted and not (before and before[1]):
                 self._note(self.problems, f"revision {_shown(key)}: deletes {name!r}, which does not exist")
             self._histories[name] = (0, 0)
@@ -118,6 +124,8 @@ class RecordCheck:
             self._note(self.problems, f"revision {_shown(key)}: the record has the wrong mod_revision {mod}")
         elif value != encode_key_value(name, create, mod, version, data, lease):
             self._note(self.problems, f"revision {_shown(key)}: the record is not in etcd's encoding")
+        if not self._tracks_keys:
+            return
         is_converted = self._converted or (looks_converted and main <= self.compacted)
         if not is_converted and not self._follows(main, create, version, before):
             text = f"key {name!r} has version {version} (create_revision {create}), but {_previous(before)}"

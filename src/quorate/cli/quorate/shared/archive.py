@@ -95,20 +95,25 @@ def source_of(context: Context) -> str:
     if os.path.isfile(url):
         raise bad_args(
             f"--from needs a backup archive, but {clean(url)} is a file; "
-            "a snapshot file can be restored with `quorate restore FILE --data-dir DIR`"
+            "`quorate export`, `quorate undo` and `quorate restore` read snapshot files"
         )
     refuse_data_dir(url)
     return url
 
 
+def database_in(url: str) -> str:
+    """Return the path of the database if `url` is a data directory or its `member` directory, and otherwise ""."""
+    paths = [os.path.join(url, name) for name in ("member/snap/db", "snap/db") if url]
+    return next(filter(os.path.isfile, paths), "")
+
+
 def refuse_data_dir(url: str) -> None:
-    """Raise ExitError if a data directory, or its `member` directory, is given instead of an archive."""
-    for name in ("member/snap/db", "snap/db"):
-        if url and os.path.isfile(path := os.path.join(url, name)):
-            raise bad_args(
-                f"{clean(url)} holds a member's data, not a backup archive; to restore its database, stop the member "
-                f"and run `quorate restore {clean(path)} --skip-hash-check --data-dir NEW_DIR`"
-            )
+    """Raise ExitError if a member's data is given instead of an archive."""
+    if path := database_in(url):
+        raise bad_args(
+            f"{clean(url)} holds a member's data, not a backup archive; to restore its database, stop the member "
+            f"and run `quorate restore {clean(path)} --skip-hash-check --data-dir NEW_DIR`"
+        )
 
 
 @contextmanager

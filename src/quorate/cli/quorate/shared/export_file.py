@@ -29,13 +29,15 @@ def load_export(context: Context, path: str) -> Export:
     source, destination = _prefixes(context)
     if context.on("delete-missing"):
         if "source-prefix" not in context.changed:
-            raise bad_args("--delete-missing needs --source-prefix, the prefix that the file covers")
+            raise bad_args(
+                "--delete-missing needs --source-prefix, the prefix that the file covers, as in an export's first line"
+            )
         if not destination:
             raise bad_args("--delete-missing needs a destination prefix that is not empty; it would cover all keys")
         if source.endswith(b"/") and not destination.endswith(b"/"):
             raise bad_args("--dest-prefix needs a final slash, or --delete-missing would also delete its neighbors")
     try:
-        export = read_export(_read(path), source, destination)
+        export = read_export(_read(path), source, destination, is_revert=context.path[-1].name == "undo")
     except OSError as error:
         raise file_error(path, reason_of(error)) from None
     except MemoryError:

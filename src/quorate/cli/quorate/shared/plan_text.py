@@ -28,6 +28,7 @@ class Report:
     warnings: list[str]
     actions: dict[str, str]  # the actions that the plan can have, and their names in JSON
     summary: str  # of the result, with {} for the count of each action
+    shortfall: str = ""  # why the command fails even if it writes the whole plan
 
 
 def result_text(report: Report, applier: Applier, command: str, revert: str) -> str:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.plan_text import Report, groups_json, listed
 from quorate.ops.backup.objects import show_time
 from quorate.ops.backup.undo.imports import ImportUndoPlan
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.source import Origin
+from quorate.ops.backup.undo.source import Origin, show_members
 from quorate.ops.keys.writer import DELETE, RECREATE, RESET
 
 _ACTIONS: Final = {
@@ -17,24 +18,45 @@ _ACTIONS: Final = {
     RESET: "Reset {} changed since",
     DELETE: "Delete {} created since",
 }
+_LEASE_WARNING: Final = (
+    "some keys return with a lease that is still alive. If one is a lock that was released, other clients will wait "
+    "for it until you delete the key, or its lease ends"
+)
 
 
-def undo_report(plan: Plan, origin: Origin) -> Report:
-    """Describe what an undo will do."""
+def undo_report(plan: Plan, origin: Origin, keys_hash: str) -> Report:
+    """Describe what an undo will do. `keys_hash` is that of the import's file, if it is known."""
     groups = {**plan.actions, "lease_ended": plan.lease_ended, "made_permanent": plan.made_permanent}
+    groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive}
+    shortfall = ""
     if isinstance(plan, ImportUndoPlan):
-        groups["not_imported"] = plan.not_imported
+        groups["not_imported"], shortfall = plan.not_imported, _shortfall(plan, keys_hash)
     fields: dict[str, object] = {
         "revision": origin.revision,
-        "source": "archive" if origin.history else "cluster",
+        "source": origin.kind,
         "history": origin.history,
         "plan": {**groups_json(groups), "unchanged": plan.unchanged},
     }
+    if file := origin.file:
+        members = [{"id": f"{member:x}", "name": name} for member, name in file.members.items()]
+        fields["snapshot"] = {"revision": file.revision, "members": members}
+    lines = [*_heading(plan, origin), *_key_lines(plan), *_ending(plan, shortfall)]
+    warnings = [*origin.warnings, *[_LEASE_WARNING] * bool(plan.lease_alive.count)]
     summary = "Recreated {}, reset {} and deleted {}."
-    return Report(_plan_lines(plan, origin), fields, origin.warnings, {each: each for each in _ACTIONS}, summary)
+    return Report(lines, fields, warnings, {each: each for each in _ACTIONS}, summary, shortfall)
 
 
-def _plan_lines(plan: Plan, origin: Origin) -> list[str]:
+def _shortfall(plan: ImportUndoPlan, keys_hash: str) -> str:
+    """Return why an import is not reverted completely, or ""."""
+    advice = "use the file as it was imported, or import an earlier version of it with --delete-missing"
+    if keys_hash not in ("", plan.keys_hash):
+        return f"the file has other keys than when it was imported, so the revert may be incomplete; {advice}"
+    if count := plan.not_imported.count:
+        return f"the revert is incomplete: it left out {plural(count, 'key')}. If the file has changed, {advice}"
+    return ""
+
+
+def _heading(plan: Plan, origin: Origin) -> list[str]:
     scope = plan.scope
     parts = [f"prefix {show_key(prefix)}" if prefix else "all keys" for prefix in scope.prefixes]
     parts += [f"namespace {name.decode()}" for name in scope.namespaces]
@@ -42,28 +64,39 @@ def _plan_lines(plan: Plan, origin: Origin) -> list[str]:
     if isinstance(plan, ImportUndoPlan) and scope.prefixes:
         parts = [f"the imported and deleted keys under {show_key(scope.prefixes[0])}"]
     when = f" ({show_time(origin.time_us)})" if origin.time_us else ""
-    source = f"the archive's history {origin.history}" if origin.history else "the cluster's history"
-    lines = [f"Plan: return {', '.join(parts)} to revision {origin.revision}{when}, from {source}."]
+    start = f"Plan: return {', '.join(parts)} to revision {origin.revision}{when}, from"
+    if file := origin.file:
+        about = f"The snapshot has revision {file.revision}, and these members: {show_members(file)}."
+        return [f"{start} the snapshot {clean(file.path)}.", clean(about)]
+    return [f"{start} the archive's history {origin.history}." if origin.history else f"{start} the cluster's history."]
+
+
+def _key_lines(plan: Plan) -> list[str]:
+    lines = [line for action, title in _ACTIONS.items() if plan.count for line in listed(title, plan.actions[action])]
+    ended = "Leave out {} whose lease has ended (--lease-ttl puts such keys back)"
+    if plan.lease_ttl_s:
+        ended = f"Give a new lease of {plan.lease_ttl_s}s to {{}} whose lease has ended"
+    taken = "Leave out {} that a lease has taken since, such as a lock (--include-leased undoes such keys)"
+    if plan.includes_leased:
+        taken = "Include {} that a lease has taken since, such as a lock"
+    groups = [
+        ("Remove the lease from {} that had none, and will no longer expire", plan.made_permanent),
+        ("Put back {} with a lease that is still alive", plan.lease_alive),
+        (taken, plan.lease_taken),
+        (ended, plan.lease_ended),
+    ]
+    if isinstance(plan, ImportUndoPlan):
+        groups.append(("Leave out {} with another value than in the file", plan.not_imported))
+    return lines + [line for title, keys in groups if keys.count for line in listed(title, keys)]
+
+
+def _ending(plan: Plan, shortfall: str) -> list[str]:
     if plan.count:
-        for action, title in _ACTIONS.items():
-            lines += listed(title, plan.actions[action])
-    if plan.made_permanent.count:
-        lines += listed("Remove the lease from {} that had none, and will no longer expire", plan.made_permanent)
-    if plan.lease_ended.count:
-        title = "Leave out {} whose lease has ended (--lease-ttl puts such keys back)"
-        if plan.lease_ttl_s:
-            title = f"Give a new lease of {plan.lease_ttl_s}s to {{}} whose lease has ended"
-        lines += listed(title, plan.lease_ended)
-    if isinstance(plan, ImportUndoPlan) and plan.not_imported.count:
-        lines += listed("Leave out {} with another value than in the file", plan.not_imported)
-    if plan.count:
-        lines.append(f"Keep {plural(plan.unchanged, 'key')} unchanged.")
-    elif isinstance(plan, ImportUndoPlan) and plan.not_imported.count:
-        lines.append("Nothing was reverted. Check that the file has not changed since the import.")
-    elif plan.unchanged or plan.lease_ended.count or isinstance(plan, ImportUndoPlan):
-        lines.append(f"Nothing to do: {plural(plan.unchanged, 'key')} unchanged.")
-    elif scope.keys:
-        lines += ["Nothing to do: the key did not exist then, and does not now.", "For a prefix, use --prefix."]
-    else:
-        lines.append("Nothing to do: no such keys existed then, and none exist now. Check the spelling.")
-    return lines
+        return [f"Keep {plural(plan.unchanged, 'key')} unchanged."]
+    if shortfall:
+        return ["Nothing was reverted. Check that the file has not changed since the import."]
+    if plan.unchanged or plan.lease_ended.count or plan.lease_taken.count or isinstance(plan, ImportUndoPlan):
+        return [f"Nothing to do: {plural(plan.unchanged, 'key')} unchanged."]
+    if plan.scope.keys:
+        return ["Nothing to do: the key did not exist then, and does not now.", "For a prefix, use --prefix."]
+    return ["Nothing to do: no such keys existed then, and none exist now. Check the spelling."]

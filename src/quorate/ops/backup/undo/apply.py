@@ -6,7 +6,7 @@ from quorate.client.aio import Client
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Progress
 from quorate.ops.backup.undo.source import UndoError
-from quorate.ops.keys.writer import Writer
+from quorate.ops.keys.writer import Step, Writer
 
 
 class Applier(Writer):
@@ -17,11 +17,17 @@ class Applier(Writer):
         self.revision_before = 0  # the revision before the first write; 0 as long as nothing can have been written
         self.lease = 0  # the new lease, if the plan needs one
         self._plan = plan
+        self._batch: list[Step] = []
 
     @property
     def has_written(self) -> bool:
         """Whether the cluster may have been changed."""
         return self.in_doubt or any(self.written.values())
+
+    @property
+    def has_written_lease(self) -> bool:
+        """Whether a key may have been written with a lease."""
+        return self.wrote_lease or (self.in_doubt and any(step.lease for step in self._batch))
 
     async def prepare(self, client: Client) -> None:
         """Set `revision_before`. Raises EtcdError and UndoError."""
@@ -38,6 +44,7 @@ class Applier(Writer):
         done = 0
         steps = (step._replace(lease=self.lease) if step.needs_lease else step for step in self._plan.steps())
         for batch in self.batches(steps):
+            self._batch = batch
             await self.write(client, batch)
             done += sum(step.size for step in batch)
             progress("Writing", done, self._plan.size)

@@ -93,6 +93,7 @@ class ImportUndoPlan(Plan):
     def __init__(self, export: Export, scratch: Scratch, delete_under: bytes = b"") -> None:
         super().__init__(_scope_of(export, delete_under), scratch)
         self.not_imported = Keys()  # they have changed, but not to the file's value
+        self.keys_hash = export.keys_hash()
         self._export = export
 
     async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
@@ -103,7 +104,7 @@ class ImportUndoPlan(Plan):
         is_unchanged = now is not None and (now.value, now.lease) == (value, lease)
         if is_unchanged or (is_missing if now is None else not lease and self._is_imported(now)):
             await super()._compare(client, old, now)
-        else:
+        elif not lease:  # the import has skipped a key with a lease
             self.not_imported.add(key)
 
     def _delete(self, now: KeyValue) -> None:

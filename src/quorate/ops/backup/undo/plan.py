@@ -2,6 +2,9 @@
 
 A key gets its earlier lease back. If that lease has ended, the key is left as it is: without a lease it would never
 expire, and it may be the lock or the registration of a client that is gone. On request it gets a new lease instead.
+
+A key that a lease has taken since may be a running client's lock. Deleting it would admit a second holder, and
+resetting it would hand the lock to its former holder. So it is left as it is too, unless it was permanent.
 """
 
 from __future__ import annotations
@@ -23,21 +26,33 @@ LEASES_CACHED: Final = 100_000
 PENDING_KEYS, PENDING_BYTES = 200, 4 << 20  # of keys that wait until their leases are looked up together
 _FIRST, _PUTS, _DELETES, _LAST = range(4)
 
+Change = tuple[bytes, str, bytes | None, bytes | None]
+"""A key, its action, its current value and its planned value. The value of an absent key is None."""
+
 
 class Plan:
-    """The steps of an undo. If `lease_ttl_s` is set, keys whose lease has ended get a new lease with that TTL."""
+    """The steps of an undo.
 
-    def __init__(self, scope: Scope, scratch: Scratch, lease_ttl_s: int = 0) -> None:
+    If `lease_ttl_s` is set, keys whose lease has ended get a new lease with that TTL. With `includes_leased`, keys that
+    a lease has taken are undone like any others.
+    """
+
+    def __init__(self, scope: Scope, scratch: Scratch, lease_ttl_s: int = 0, includes_leased: bool = False) -> None:
         self.scope = scope
         self.lease_ttl_s = lease_ttl_s
+        self.includes_leased = includes_leased
+        self.keeps_changes = False  # set this before `fill` to use `changes`
         self.cluster_id = 0
         self.revision = 0  # the current revision when the plan was made
         self.actions = {action: Keys() for action in ACTIONS}
         self.lease_ended = Keys()  # in `actions` only with `lease_ttl_s`
+        self.lease_alive = Keys()  # they get a lease back that has not ended
+        self.lease_taken = Keys()  # in `actions` only with `includes_leased`
         self.made_permanent = Keys()  # they have a lease now, and had none
         self.unchanged = 0
         self.size = 0
         self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool]]] = Sorter(scratch)
+        self._changes: Sorter[Change] = Sorter(scratch)
         self._alive: dict[int, bool] = {}
         self._pending: list[tuple[OldKey, KeyValue | None]] = []
         self._pending_bytes = 0
@@ -51,9 +66,14 @@ class Plan:
         """Iterate over the steps in the order in which they must be written."""
         return (Step(*row[2]) for row in self._steps)
 
+    def changes(self) -> Iterator[Change]:
+        """Iterate over the steps with their values, in the order of their keys."""
+        return iter(self._changes)
+
     def close(self) -> None:
-        """Delete the temporary file."""
+        """Delete the temporary files."""
         self._steps.close()
+        self._changes.close()
 
     async def fill(self, client: Client, earlier: Iterable[OldKey], progress: Progress) -> None:
         """Compare the earlier keys, in ascending order, with the cluster's. Raises EtcdError and ArchiveError."""
@@ -82,6 +102,9 @@ class Plan:
         if now is not None and now.lease == lease and now.value == value:
             self.unchanged += 1
         elif lease:
+            is_taken = now is not None and now.lease not in (0, lease) and now.value != value
+            if is_taken and self._leaves_out(key):
+                return
             # A copy, because `now` would keep its whole page in memory.
             self._pending.append((old, now and KeyValue.FromString(now.SerializeToString())))
             self._pending_bytes += len(value) + (now.ByteSize() if now else 0)
@@ -102,6 +125,8 @@ class Plan:
         for old, now in self._pending:
             key, value, lease, _ = old
             if self._alive[lease]:
+                if now is None or now.lease != lease:
+                    self.lease_alive.add(key)
                 self._put(old, now)
             elif now is not None and now.lease and now.value == value:  # written again with a newer lease
                 self.unchanged += 1
@@ -114,12 +139,18 @@ class Plan:
     def _put(self, old: OldKey, now: KeyValue | None, needs_lease: bool = False) -> None:
         key, value, lease, created = old
         action, seen = (RECREATE, 0) if now is None else (RESET, now.mod_revision)
-        self._add(Step(key, action, seen, value, lease, needs_lease), created)
+        self._add(Step(key, action, seen, value, lease, needs_lease), created, now)
 
     def _delete(self, now: KeyValue) -> None:
-        self._add(Step(now.key, DELETE, now.mod_revision), 0)
+        if not (now.lease and self._leaves_out(now.key)):
+            self._add(Step(now.key, DELETE, now.mod_revision), 0, now)
 
-    def _add(self, step: Step, created: int) -> None:
+    def _leaves_out(self, key: bytes) -> bool:
+        """List a key that a lease has taken, and return whether it stays as it is."""
+        self.lease_taken.add(key)
+        return not self.includes_leased
+
+    def _add(self, step: Step, created: int, now: KeyValue | None) -> None:
         """Add a step. The order matters if the plan needs several transactions.
 
         Keys are written in the order of their creation, or Kubernetes would collect objects whose owner is not back
@@ -133,6 +164,9 @@ class Plan:
         self.actions[step.action].add(step.key)
         self.size += step.size
         self._steps.add((phase, created, step[:]), step.size)
+        if self.keeps_changes:
+            current, planned = None if now is None else now.value, None if step.action == DELETE else step.value
+            self._changes.add((step.key, step.action, current, planned), step.size + len(current or b""))
 
 
 async def _is_alive(client: Client, lease: int) -> bool:

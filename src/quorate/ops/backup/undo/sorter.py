@@ -50,7 +50,7 @@ class Sorter(Generic[Row]):
         rows, places = sorted(self._rows), []
         count = max(len(rows) * CHUNK_BYTES // self._size, 1)
         for at in range(0, len(rows), count):
-            places.append((self._file.tell(), self._file.write(marshal.dumps(rows[at : at + count]))))
+            places += [(self._file.tell(), self._file.write(chunk)) for chunk in _chunks(rows[at : at + count])]
         self._file.flush()
         self._runs.append(places)
         self._rows, self._size = [], 0
@@ -59,3 +59,9 @@ class Sorter(Generic[Row]):
         for offset, length in places:
             self._file.seek(offset)
             yield from marshal.loads(self._file.read(length))
+
+
+def _chunks(rows: list[Row]) -> list[bytes]:
+    """Marshal rows, in several parts if they are much larger than the average."""
+    chunk, half = marshal.dumps(rows), len(rows) // 2
+    return [*_chunks(rows[:half]), *_chunks(rows[half:])] if half and len(chunk) > 4 * CHUNK_BYTES else [chunk]

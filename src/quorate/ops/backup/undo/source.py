@@ -1,7 +1,12 @@
-"""Reads the earlier state of a scope: from the cluster if its history reaches back far enough, or from an archive."""
+"""Reads the earlier state of a scope.
+
+`Source` uses the cluster if its history reaches back far enough, and otherwise an archive. A snapshot file is always
+read, because the cluster may have other data at the same revision.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -18,6 +23,7 @@ from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Point, Target, choose_history, later_writes, locate
 from quorate.ops.backup.undo.scope import Progress, Scan, Scope
+from quorate.ops.backup.undo.snapshot_file import SnapshotFile
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.keys.history import last_deletion, oldest_revision
 from quorate.ops.keys.near import near_missing
@@ -39,10 +45,16 @@ class Origin:
 
     revision: int = 0
     time_us: int = 0  # when that revision was seen; 0 if unknown
-    history: str = ""  # the archive's history; empty if the keys were read from the cluster
+    history: str = ""  # the archive's history; empty if the keys were read from the cluster or a file
+    file: SnapshotFile | None = None
     foreign: bool = False  # the history is not known to be this cluster's, so its revisions mean nothing here
-    near_keys: int = 0  # the archive's other keys that begin with the scope's only key
+    near_keys: int = 0  # the archive's or file's other keys that begin with the scope's only key
     warnings: list[str] = field(default_factory=list)
+
+    @property
+    def kind(self) -> str:
+        """One of "cluster", "archive" and "snapshot"."""
+        return "snapshot" if self.file else "archive" if self.history else "cluster"
 
 
 class Source:
@@ -77,7 +89,7 @@ class Source:
             oldest = await oldest_revision(self._client, self._scope.probe, self.origin.revision, current)
             raise UndoError(
                 f"revision {self.origin.revision} is compacted; the oldest revision that the cluster still has is "
-                f"{oldest}. To go further back, give a backup archive with --from URL"
+                f"{oldest}. To go further back, give a backup archive or a snapshot file with --from"
             )
         point = point or self._locate(archive)
         return self._from_archive(Sorter(scratch), archive, point)
@@ -186,17 +198,48 @@ class Source:
         return keys
 
     def _from_archive(self, keys: Sorter[OldKey], archive: Archive, point: Point) -> Sorter[OldKey]:
-        only_key = tuple(self._scope.keys) if len(self._scope.keys) == 1 else ()
         with state_at(archive, point) as state:
-            for record in state.key_values():
-                if (key := key_of(record)) in self._scope:
-                    key, created, _, _, value, lease = key_value_fields(record)
-                    keys.add((key, value, lease, created), len(record))
-                elif key.startswith(only_key):
-                    self.origin.near_keys += 1
+            self.origin.near_keys = _select(state.key_values(), self._scope, keys)
             self.origin.history, self.origin.time_us = point.history.label, state.time_us
             self.origin.warnings += map(str, state.damaged.values())
         return keys
+
+
+def read_file(file: SnapshotFile, scope: Scope, revision: int, scratch: Scratch) -> tuple[Sorter[OldKey], Origin]:
+    """Return the keys at a revision, or with 0 at the file's newest. Raises ArchiveError."""
+    origin, keys = Origin(revision or file.revision, file=file, warnings=[*file.warnings]), Sorter[OldKey](scratch)
+    try:
+        origin.near_keys = _select(file.key_values(origin.revision, scratch), scope, keys)
+    except OSError as error:
+        raise scratch.failure(error) from None
+    return keys, origin
+
+
+async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile) -> str:
+    """Return why a file does not seem to be an earlier state of the cluster, or "". Raises EtcdError."""
+    header = (await client.range(scope.probe, count_only=True)).header
+    if header.member_id not in file.members and file.members.keys().isdisjoint(m.ID for m in await client.members()):
+        return f"the cluster has none of the members of {file.path}: {show_members(file)}"
+    if header.revision < file.revision:
+        return f"the cluster is at revision {header.revision}, but {file.path} is already at revision {file.revision}"
+    return ""
+
+
+def show_members(file: SnapshotFile) -> str:
+    """Return the names and IDs of a file's members."""
+    return ", ".join(sorted(f"{name} ({member:x})".lstrip() for member, name in file.members.items())) or "none"
+
+
+def _select(records: Iterable[bytes], scope: Scope, keys: Sorter[OldKey]) -> int:
+    """Add the records of a scope to `keys`. Return `Origin.near_keys`."""
+    only_key, near_keys = tuple(scope.keys) if len(scope.keys) == 1 else (), 0
+    for record in records:
+        if (key := key_of(record)) in scope:
+            key, created, _, _, value, lease = key_value_fields(record)
+            keys.add((key, value, lease, created), len(record))
+        elif key.startswith(only_key):
+            near_keys += 1
+    return near_keys
 
 
 async def _search_cluster(client: Client, key: bytes) -> tuple[int, int]:

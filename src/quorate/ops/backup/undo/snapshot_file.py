@@ -1,0 +1,118 @@
+"""Reads keys from a snapshot file, or from a stopped member's database, without changing it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from typing import IO
+
+from quorate.base.snapshot_file import has_digest
+from quorate.errors import CorruptError
+from quorate.interfaces import Disk, NullLog
+from quorate.membership.member import parse_hex_id, parse_member_json
+from quorate.ops.backup.database import Batch, Database, key_values, meta_at, with_progress
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.progress import Progress
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.offline.files import reading
+from quorate.ops.offline.records import RecordCheck
+from quorate.ops.offline.status import check_digest
+from quorate.storage import schema
+from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
+
+
+class SnapshotFile:
+    """A file that has passed the checks of `open_snapshot_file`."""
+
+    def __init__(self, path: str, database: Database, has_checksum: bool, progress: Progress) -> None:
+        self.path = path
+        self.revision = database.revision
+        self.members = _members_of(path, database)
+        self.warnings = [] if has_checksum else [_no_checksum(path)]
+        self.progress = progress
+        self._database = database
+
+    def key_values(self, revision: int, scratch: Scratch) -> Iterator[bytes]:
+        """Iterate over the encoded mvccpb.KeyValue of each key that exists at a revision. Raises ArchiveError."""
+        oldest = max(self._database.compact_revision, 1)
+        if not oldest <= revision <= self.revision:
+            raise ArchiveError(
+                f"{self.path} lacks revision {revision}: it has the revisions from {oldest} to {self.revision}"
+            )
+        return key_values(self._records, revision, scratch)
+
+    def check_records(self) -> None:
+        """Raise CorruptError if a record is malformed, misplaced or missing."""
+        check = RecordCheck(max(self._database.compact_revision, 1), tracks_keys=False)
+        for keys, values in self._records("Checking"):
+            check.add(keys, values)
+            if problems := check.malformed or check.problems:
+                raise CorruptError(self.path, -1, problems[0])
+
+    def _records(self, stage: str) -> Iterator[Batch]:
+        return with_progress(self._database.batches(schema.KEY), stage, self._database.size, self.progress)
+
+
+@contextmanager
+def open_snapshot_file(disk: Disk, path: str, progress: Progress) -> Iterator[SnapshotFile]:
+    """Check the whole file, and keep members from opening it. Raises ArchiveError and OSError."""
+    with ExitStack() as stack:
+        try:
+            db, _ = stack.enter_context(reading(disk, path, NullLog(), wait=False))
+            file = stack.enter_context(open(path, "rb"))
+            has_checksum = _check_checksum(disk, path)
+            _check_pages(db, file)
+            database = stack.enter_context(closing(Database(file, path, db.meta)))
+            if schema.KEY not in database.bucket_names:
+                raise ArchiveError(f"{path} is a bbolt database, but not one of etcd")
+            snapshot = SnapshotFile(path, database, has_checksum, progress)
+            snapshot.check_records()
+        except BlockingIOError:
+            raise ArchiveError(
+                f"{path} is in use; stop the member, or take a snapshot with `etcdctl snapshot save`"
+            ) from None
+        except CorruptError as error:
+            if BOTH_METAS_INVALID in error.text:
+                raise ArchiveError(
+                    f"{path} is not a file from `etcdctl snapshot save`, nor a member's member/snap/db; if it is "
+                    "compressed or encrypted, unpack it first"
+                ) from None
+            raise ArchiveError(f"{path} is corrupt: {error.text}; use another snapshot") from None
+        yield snapshot
+
+
+def _check_checksum(disk: Disk, path: str) -> bool:
+    """Return whether the file has a checksum. Raises CorruptError."""
+    offset, matches = check_digest(disk, path)
+    if not matches:
+        raise CorruptError(path, offset, "SHA-256 checksum mismatch")
+    return offset >= 0
+
+
+def _check_pages(db: Db, file: IO[bytes]) -> None:
+    """Raise CorruptError. One invalid meta page counts too, because the other one may lead to an earlier state."""
+    page_size = db.meta.page_size
+    if db.file_size % page_size and not has_digest(db.file_size):
+        raise CorruptError(db.path, -1, "the file ends in the middle of a page or of its checksum")
+    for offset in (0, page_size):
+        if isinstance(why := meta_at(file, offset), str):
+            raise CorruptError(db.path, offset, why)
+    for problem in db.check():
+        raise CorruptError(db.path, -1, problem)
+    db.evict_map()
+
+
+def _members_of(path: str, database: Database) -> dict[int, str]:
+    """Return the names of the members by their IDs. Raises CorruptError."""
+    try:
+        pairs = database.pairs(schema.MEMBERS).items()
+        return {parse_hex_id(key.decode()): parse_member_json(value)[0].name for key, value in pairs}
+    except ValueError:
+        raise CorruptError(path, -1, "its list of members is malformed") from None
+
+
+def _no_checksum(path: str) -> str:
+    return (
+        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it is the database of a "
+        "member that was killed, it may also lack the last writes"
+    )
