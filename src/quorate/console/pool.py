@@ -31,7 +31,7 @@ class Pool(Access):
     def client(self, *endpoints: str) -> Client:
         if endpoints not in self._clients:
             self._access.client(*endpoints)  # refuses to send credentials in plaintext; it does not connect
-            self._clients[endpoints] = _PooledClient(**{**vars(self._access), "endpoints": endpoints or self.endpoints})
+            self._clients[endpoints] = _PooledClient(**self._access.client_options(endpoints))
         return self._clients[endpoints]
 
     async def close(self, keep: Collection[str] = ()) -> None:

@@ -167,7 +167,7 @@ def test_pages_show_html_in_a_name_as_text_and_a_learner_that_never_started(brow
             browser.open(served.next_address())
             check_page(browser, f"leader {name}", f"On for {name}", "has never started")  # the Overview
             shows(browser, "", f"{name} leader")
-            shows(browser, ids[name], "Healthy leader", f"Current leader\n{name}")
+            shows(browser, ids[name], "Healthy leader", f"Cluster's leader\n{name}")
             assert browser.run("document.querySelector('h1').innerText") == name
             shows(browser, ids[""], "Learner down", "Has never started")
 

@@ -5,13 +5,14 @@ Exit codes: 0 no problems; 1 the check could not run; 2 problems were found.
 
 from __future__ import annotations
 
+import os
 import sys
 from dataclasses import asdict
 
 from quorate.base.gotext import to_json
 from quorate.cli.etcdutl.context import Context
 from quorate.cli.etcdutl.printer import check_format
-from quorate.cli.framework.program import BAD_FEATURE, ExitError, bad_args
+from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import GREEN, RED, YELLOW, paint
 from quorate.ops.offline.files import Paths, require_file
 from quorate.ops.offline.findings import VerifyReport
@@ -27,6 +28,8 @@ def verify(context: Context) -> None:
     data_dir, form = context.text("data-dir"), context.text("write-out")
     if len(context.args) > 1 or bool(context.args) == bool(data_dir):
         raise bad_args("verify requires one argument, a snapshot file, or --data-dir")
+    if context.args and os.path.isdir(context.args[0]):
+        raise ExitError(ERROR, f"{context.args[0]} is a directory; to check a data directory, use --data-dir")
     check_format(form)
     if form not in ("simple", "json"):
         raise ExitError(BAD_FEATURE, f"{form} not supported as output format")

@@ -39,7 +39,7 @@ function details(found) {
 		last?.quorate_version === null &&
 			h(
 				"p.note",
-				"The console cannot read /metrics at this endpoint, so it lacks some values, and cannot distinguish Quorate from etcd.",
+				"The console cannot read /metrics at this endpoint, so it lacks some values, and cannot distinguish Quorate from etcd. If the member has --listen-client-http-urls, start the console with --metrics-urls.",
 			),
 		h("div.panels", last && [state(last), disk(last), latency(last)], leaderChanges(found)),
 		last && at.length > 1 && h("h2", `Last ${seconds(at.at(-1) - at[0])}`),
@@ -111,7 +111,7 @@ function leaderChanges({ leader, last, elections, at }) {
 	return panel(
 		"Leader changes",
 		[
-			["Current leader", leader || "none", text],
+			["Cluster's leader", leader || "none", text],
 			["Changes since its start", last?.leader_changes, count],
 			...elections
 				.slice(-ELECTIONS)

@@ -28,8 +28,8 @@ class Users extends HTMLElement {
 				open || "",
 				h(
 					"div.halves",
-					list("Users", users, ({ roles }) => roles.join(", ") || "no roles"),
-					list("Roles", roles, of),
+					list("Users", "Roles", users, ({ roles }) => roles.join(", ") || "no roles"),
+					list("Roles", "Permissions", roles, of),
 				),
 			);
 		} catch (error) {
@@ -41,9 +41,10 @@ class Users extends HTMLElement {
 	}
 }
 
-function list(title, all, of) {
+function list(title, column, all, of) {
 	const rows = all.map((each) => [h("b", each.name), of(each)]);
-	return h("section", h("h2", title), rows.length ? table("plain", rows) : h("p.note", `No ${title.toLowerCase()}`));
+	const body = rows.length ? table("plain", rows, ["Name", column]) : h("p.note", `No ${title.toLowerCase()}`);
+	return h("section", h("h2", title), body);
 }
 
 function permission({ kind, scope, key, end }) {

@@ -32,7 +32,7 @@ from quorate.ops.doctor.security import (
 from quorate.ops.doctor.split_brain import clusters_differ, leaders_of, lists_differ, names_of
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
 from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, STARTED, SYNCS, Metrics, quota_of
-from quorate.ops.probe.quorum import QUORUM_ADVICE
+from quorate.ops.probe.quorum import IF_RUNNING, PEER_CAUSES, QUORUM_ADVICE
 from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
@@ -72,6 +72,8 @@ def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
 
 
 # -- Consensus
+
+_PEER_ADVICE = f"{PEER_CAUSES} Otherwise check the firewalls both ways, and the peer URLs in `etcdctl member list`."
 
 
 def members_waiting(state: ClusterState) -> Found:
@@ -117,11 +119,11 @@ def members_down(state: ClusterState) -> Found:
             "the runbook describes before you start it."
         )
     elif 2 * len(state.started_voters()) > voters:
-        advice = QUORUM_ADVICE
+        advice = f"{QUORUM_ADVICE} {IF_RUNNING}"
     else:
         advice = (
             "Start all members, including those that were added but never started. If that is impossible, see "
-            "`quorate recover --help`."
+            f"`quorate recover --help`. {IF_RUNNING}"
         )
     text = f"{len(down)} of {len(state.members)} members {'is' if len(down) == 1 else 'are'} down; {effect}"
     if lost := state.quorum_lost():
@@ -170,7 +172,7 @@ def no_leader(state: ClusterState) -> Found:
         yield ERROR, text, advice
     lost = [member for member in state.answering() if not member.status.leader and member not in detached]
     if lost and not (state.quorum_lost() and any(members_down(state))):
-        advice = "Check that a majority of the voters is running and that they can reach each other's peer URLs."
+        advice = f"Check that a majority of the voters is running. {_PEER_ADVICE}"
         yield ERROR, f"no leader on {names_of(lost)}: writes and linearizable reads fail there", advice
 
 
@@ -214,7 +216,7 @@ def peers_apart(state: ClusterState) -> Found:
     """Running members that are not connected to each other. Nothing else shows this while a third member leads."""
     for one, other in _disconnected_pairs(state):
         text = f"{one.label} and {other.label} are not connected, so the next election may fail"
-        yield WARNING, text, "Check the firewalls in both directions, and the peer URLs in `etcdctl member list`."
+        yield WARNING, text, _PEER_ADVICE
 
 
 def _disconnected_pairs(state: ClusterState) -> Iterator[tuple[MemberState, MemberState]]:
@@ -305,7 +307,7 @@ def unstarted(state: ClusterState) -> Found:
             yield (
                 ERROR if needed else WARNING,
                 f"{text}; {_quorum_effect(0)}" if needed else text,
-                "Start it." if divergence_check(state) else advice,
+                "Start it." if divergence_check(state) else f"{advice} If it is running, it is cut off. {PEER_CAUSES}",
             )
 
 

@@ -17,7 +17,7 @@ from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.clients import UNSUPPORTED, error_text, list_clients
 from quorate.ops.probe.metrics import Metrics
-from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.scrape import scrape_member
 from quorate.proto.clients_pb2 import ClientActivity, LimitAction
 
 CONFIRM_S = 3.0
@@ -65,9 +65,9 @@ async def measure_clients(
             return ClientLoad(text)
     if before and after and (after.value(SLOW_WATCHERS) or after.value(_SENT) - before.value(_SENT) > SUSPICIOUS_BYTES):
         with suppress(OSError, ValueError):
-            first, begun_s = await _metrics(access, endpoint), time.monotonic()
+            first, begun_s = await _metrics(access, endpoint, after), time.monotonic()
             await asyncio.sleep(CONFIRM_S)
-            last = await _metrics(access, endpoint)
+            last = await _metrics(access, endpoint, after)
             if first.member_ids() == last.member_ids() == after.member_ids():
                 return load_between(first, last, time.monotonic() - begun_s)
     return ClientLoad()
@@ -89,6 +89,7 @@ def load_between(first: Metrics, last: Metrics, seconds: float) -> ClientLoad:
     )
 
 
-async def _metrics(access: Access, endpoint: str) -> Metrics:
+async def _metrics(access: Access, endpoint: str, earlier: Metrics) -> Metrics:
+    member_id = int(min(earlier.member_ids(), default="0"), 16)
     async with asyncio.timeout(access.timeout_s):
-        return Metrics((await scrape(access.target(endpoint), access.tls)).text)
+        return Metrics((await scrape_member(access, endpoint, member_id)).text)

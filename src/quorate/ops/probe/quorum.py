@@ -7,6 +7,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from quorate.proto import rpc_pb2 as pb
 
 QUORUM_ADVICE = "Start the other members. If they are permanently lost, see `quorate recover --help`."
+PEER_CAUSES = (
+    "In the members' logs, `rejected connection on peer endpoint` points to a wrong peer certificate or CA, and "
+    "`cluster ID mismatch` to different --initial-cluster lists or tokens."
+)
+IF_RUNNING = f"If they are running, they cannot reach each other. {PEER_CAUSES}"
 
 
 def has_started(member: pb.Member, peers: Iterable[Collection[str]]) -> bool:

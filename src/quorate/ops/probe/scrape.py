@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import email.utils
+import http
 import ssl
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from quorate.client.target import Target, TlsOptions
+from quorate.ops.probe.access import Access
 from quorate.ops.probe.ports import connect, server_chain
 
 
@@ -22,6 +25,38 @@ class Scrape:
     text: str
     clock_s: float
     chain: Sequence[bytes]  # the server's certificates, in DER
+
+
+async def scrape_member(access: Access, endpoint: str, member_id: int, path: str = "/metrics") -> Scrape:
+    """Like `scrape`. If the endpoint serves only gRPC, use that of `access.metrics_urls` which has the member's ID."""
+    try:
+        found = await scrape(access.target(endpoint), access.tls, path)
+    except (ValueError, ssl.SSLError, ConnectionResetError):
+        if other := await _scrape_listed(access, member_id, path):
+            return other
+        raise
+    return found if found.status == http.HTTPStatus.OK else await _scrape_listed(access, member_id, path) or found
+
+
+async def _scrape_listed(access: Access, member_id: int, path: str) -> Scrape | None:
+    """Ask all URLs at once, so that one that hangs delays only its own member."""
+
+    async def ask(target: Target) -> Scrape | None:
+        with suppress(OSError, ValueError):
+            found = await scrape(target, access.tls)
+            if f'etcd_server_id{{server_id="{member_id:x}"}}' in found.text:
+                return found if path == "/metrics" else await scrape(target, access.tls, path)
+        return None
+
+    tasks = [asyncio.create_task(ask(access.target(url))) for url in access.metrics_urls if member_id]
+    try:
+        for task in asyncio.as_completed(tasks):
+            if found := await task:
+                return found
+        return None
+    finally:
+        for each in tasks:
+            each.cancel()
 
 
 async def scrape(target: Target, tls: TlsOptions | None, path: str = "/metrics") -> Scrape:

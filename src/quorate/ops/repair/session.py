@@ -19,7 +19,7 @@ from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.members import agrees
 from quorate.ops.probe.metrics import APPLIED_INDEX, Metrics
 from quorate.ops.probe.ports import accepts_connections
-from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.scrape import scrape_member
 from quorate.ops.repair.view import Node, RepairError, UnavailableError, View, reasons
 from quorate.proto import rpc_pb2 as pb
 
@@ -170,33 +170,34 @@ class Session:
             node.error = "it has never started"
             return
         if reply is None:
-            reply = await (self._ask(node.endpoint) if node.is_voter else self._ask_learner(node.endpoint))
+            reply = await (self._ask(node.endpoint) if node.is_voter else self._ask_learner(node))
         if reply.status is None:
             node.error = reply.error
         elif reply.id != node.id or reply.status.header.cluster_id not in (0, self._cluster_id):
             node.error = f"a different member responds at {node.endpoint}"
         else:
-            node.status, node.metrics = reply.status, await self._metrics(node.endpoint)
+            node.status, node.metrics = reply.status, await self._metrics(node)
             if node.metrics and not node.metrics.is_from(node.id):
                 node.metrics = None
             node.healthy = reply.has_quorum if node.is_voter else bool(reply.status.leader)
             node.error = "" if node.healthy else "it is running, but is not connected to a quorum"
 
-    async def _ask_learner(self, endpoint: str) -> _Reply:
+    async def _ask_learner(self, node: Node) -> _Reply:
         """A learner serves no logins. If its status requires one, the same numbers are taken from its metrics."""
+        endpoint = node.endpoint
         try:
             if await accepts_connections(self._access.target(endpoint)):
                 async with replace(self._access, user="", password="", token="").client(endpoint) as anonymous:
                     return _Reply(endpoint, await anonymous.status())
         except (EtcdError, OSError, ValueError) as error:
-            metrics = await self._metrics(endpoint)
+            metrics = await self._metrics(node)
             return _Reply(endpoint, _status_from(metrics) if metrics else None, error=f"{endpoint}: {error}")
         return _Reply(endpoint, error=f"cannot connect to {endpoint}")
 
-    async def _metrics(self, endpoint: str) -> Metrics | None:
+    async def _metrics(self, node: Node) -> Metrics | None:
         with suppress(OSError, ValueError):
             async with asyncio.timeout(self._access.timeout_s):
-                metrics = Metrics((await scrape(self._access.target(endpoint), self._access.tls)).text)
+                metrics = Metrics((await scrape_member(self._access, node.endpoint, node.id)).text)
             return metrics if metrics.member_ids() else None
         return None
 

@@ -23,7 +23,7 @@ from quorate.ops.keys.writes import Writes
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
-from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.scrape import scrape_member
 
 VIEWS = {"g": "graphs", "p": "prefixes", "c": "calls", "s": "slow", "e": "elections", "?": "help"}
 
@@ -172,7 +172,7 @@ class Live:
         """Return a member's longest event-loop steps. Only Quorate members report them."""
         try:
             async with asyncio.timeout(self._access.timeout_s):
-                answer = await scrape(self._access.target(member.endpoint), self._access.tls, "/debug/vars")
+                answer = await scrape_member(self._access, member.endpoint, member.id, "/debug/vars")
             steps = json.loads(answer.text).get("quorate.longest_steps", [])
             return [
                 Slow(parse_duration(each["took"]) / 1e9, _local(each["at"]), member.name, each["step"])

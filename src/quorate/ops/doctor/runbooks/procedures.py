@@ -274,7 +274,8 @@ TEST_PEER_NETWORK = Procedure(
           >         --cert "$SSL_DIR/peer.pem" --key "$SSL_DIR/peer-key.pem" "${{peer#*=}}/version"
           > done
         - Search the server log on both sides for the reason. Under systemd, use
-          `journalctl -u etcd --since=-15min | grep -iE 'peer|rejected|tls'`.
+          `journalctl -u etcd --since=-15min | grep -iE 'peer|rejected|tls'`. `cluster ID mismatch` means that
+          the members were started with different `--initial-cluster` lists or tokens.
         - If the member list has a wrong peer URL, correct it from that member's machine. This requires quorum, so leave
           the disconnected member out of `$ETCDCTL_ENDPOINTS`.
           {_FIND_ID}
