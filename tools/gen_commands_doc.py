@@ -44,7 +44,7 @@ JSON_OUTPUT = """## JSON output
 
 With `-w json`, a command of `quorate` prints one JSON object. Errors go to stderr as text. `member` prints one line per
 event (such as `plan`, `removed`, `added`, `settings` and `done`), `top` one per interval, and `console` one
-`{"address": URL}` per sign-in URL.
+`{"address": URL}` per sign-in URL. `export` writes only YAML.
 
 | Command | Fields |
 |---|---|
@@ -56,7 +56,8 @@ event (such as `plan`, `removed`, `added`, `settings` and `done`), `top` one per
 | `blame` | Those of the [audit log](audit-format.md#fields), with keys in base64. |
 | `maintain` | `ok`, `events` and the members' sizes. |
 | `recover` | `result` is `planned`, `recovered`, `replayed`, `not-needed` or `elsewhere`. |
-| `undo`, `import` | The plan and the result. Each list has a count and its first 100 keys, in base64. |
+| `undo`, `import` | The plan and the result. Each list has a count and its first 100 keys, in base64. \
+With `--diff`, `diff` has each change's `key`, `action` and `lines`. |
 | `certs` | `layout`, `cas`, `members` and `warnings`. Each CA and member has `path`, `status` and `expires`. |
 | `version` | `quorate`, `etcd` and `python`. |
 

@@ -25,19 +25,22 @@ It can be UTF-8 or UTF-16. `quorate export` writes such a map, sorted by the byt
 - **Each scalar is the text that was typed,** with or without quotes: `no`, `010`, `1.10`, `~`, and JSON's `true` and
   `null`. `KEY:` alone has an empty value. YAML's syntax still applies, so quote text that contains ` #` or `: `, or
   begins with punctuation such as `&`, `*`, `!` or `{{`. An alias may repeat a scalar.
-- **Export quotes what other YAML readers could misread.** It writes several lines as a block scalar (`|`), or in double
+- **Export quotes what other YAML readers could misread.** One line that contains `"`, such as JSON, is in single
+  quotes. It writes several lines as a block scalar (`|`), or in double
   quotes if they have trailing spaces, or control characters such as a carriage return.
   Keys and values that are not UTF-8, or have a zero
   byte, are base64 after `!!binary`. An export without keys has the map `{{}}`.
-- **The header and the end marker show that an export is complete.** A file needs both, or neither.
+- **The header and the end marker show that an export is complete.** A file needs both, or neither. Keys may follow
+  the marker.
 - **A JSON object counts as etcdctl's output** if `header` is an object, if `kvs` is a list, an object, a boolean or
   null, or if it has no other fields than `header`, `kvs`, `count` and `more`. Write such a map as YAML.
 
 | A file is refused if | What to do |
 |---|---|
-| It has only one of the header and the end marker | Export again, because keys may be missing, and the last value may be cut. |
-| A key follows the end marker | Move the marker to the end. |
-| It has a nested map or list, or a tag other than `!!binary` and `!!str` | Quote the value, or write it as a block scalar. |
+| It has only one of the header and the end marker | Export again, because keys may be missing, and the last value may be cut. If `yq` has deleted the marker, add it again. |
+| It has the markers of a merge conflict | Resolve the conflict. |
+| An empty value is followed by `#` and text, as in `KEY: #00ff00` | Quote the value. For a comment, put a space after `#`. |
+| It has a nested map or list, or a tag other than `!!binary` and `!!str` | Write each key in full, as in `/app/db/url: VALUE`. To store the text, quote it, or write it as a block scalar. |
 | It has a key twice (in etcdctl's output, with different values) | Remove one entry. |
 | It has several exports or documents, one after another | Import each separately. |
 | It exceeds {size_limit}, also after aliases are expanded | Export smaller prefixes, or use a mirror. |

@@ -72,9 +72,10 @@ def delete_namespace(plane: ControlPlane, name: str) -> None:
     assert objects(plane, "-n", name) == []
 
 
-@pytest.mark.parametrize("source", ["cluster", "archive"])
+@pytest.mark.parametrize("source", ["cluster", "archive", "snapshot"])
 def test_undo_restores_deleted_namespace(member: Member, agent: AgentProcess, plane: ControlPlane, source: str) -> None:
-    before, moment = objects(plane, "-n", "shop"), checkpoint(agent)
+    before, moment, file = objects(plane, "-n", "shop"), checkpoint(agent), f"{member.owned}/{source}.db"
+    assert member.etcdctl("snapshot", "save", file).returncode == 0
     with BlockingClient(member.endpoint, timeout_s=30) as client:
         revision = client.range("none").header.revision
         delete_namespace(plane, "shop")
@@ -91,8 +92,8 @@ def test_undo_restores_deleted_namespace(member: Member, agent: AgentProcess, pl
             assert "is compacted" in fails(*command, f"--revision={revision}")
             output = succeeds(*command, f"--to={moment}", f"--from={agent.archive}")
         else:
-            output = succeeds(*command, f"--revision={revision}")
-    assert f"from the {source}'s history" in output
+            output = succeeds(*command, f"--revision={revision}" if source == "cluster" else f"--from={file}")
+    assert f"from the {source}" in output
     until(lambda: objects(plane, "-n", "shop") == before, 60, lambda: (objects(plane, "-n", "shop"), before))
     assert plane.api("GET", "/api/v1/namespaces/shop")["status"]["phase"] == "Active"
     # Check that the restored namespace is active: if so, a controller recreates the deleted service account.

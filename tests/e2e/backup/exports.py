@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quorate.ops.keys import map_writer
 from quorate.ops.keys.map_writer import END_MARKER
-from tests.e2e.backup.harness import succeeds
+from tests.e2e.backup.harness import quorate
 from tests.support import in_process
 from tests.support.oracle import Member
 
@@ -37,5 +37,8 @@ def export(member: Member, file: Path, *words: str) -> None:
     file.write_text(etcdctl(member, "get", "--prefix", "-w", "json", *words).stdout)
 
 
-def revert(output: str, *words: str) -> str:
-    return succeeds(*shlex.split(output.splitlines()[-1])[1:], "--yes", *words)
+def revert(output: str, *words: str, status: int = 0) -> str:
+    """Run the command on the last line of an output, and return its own output."""
+    done = quorate(*shlex.split(output.splitlines()[-1])[1:], "--yes", *words)
+    assert done.returncode == status, done.stderr
+    return done.stdout

@@ -128,7 +128,7 @@ def test_delete_missing_deletes_only_unleased_keys_of_the_destination(member: Me
     fill(client, ["/b/gone000", "/b/later"], "later")
     client.delete("/b/lock")
     del before[b"/b/lock"]
-    assert "Recreated 109 keys, reset 1 and deleted 1." in revert(output)
+    assert "Recreated 109 keys, reset 1 and deleted 1." in revert(output, status=1)  # without /b/gone000
     assert content(client) == before | dict.fromkeys([b"/b/gone000", b"/b/later"], (b"later", 0))
 
 

@@ -109,9 +109,58 @@ def test_revert_keeps_the_later_changes_of_other_clients(member: Member, client,
     client.delete("deleted")
     expected = content(client) | {b"a": (b"old", 0)}
     del expected[b"b"]
-    assert "Leave out 4 keys" in revert(output)
-    assert "Nothing was reverted." in revert(output)
+    assert "Leave out 3 keys" in revert(output, status=1)  # the import has skipped "held"
+    assert "Nothing was reverted." in revert(output, status=1)
     assert content(client) == expected
+
+
+@pytest.mark.parametrize("bad", [{"pool": "2000"}, {"pool": "20", "added": "x"}])
+def test_revert_fails_if_the_file_was_reverted_first(member: Member, client, file: Path, bad) -> None:
+    client.put("pool", "20")
+    save(file, bad)
+    output = succeeds(*load(member, file, "--yes"))
+    save(file, {"pool": "20"})
+    assert "Nothing was reverted." in revert(output, status=1)
+    assert "import an earlier version" in json.loads(revert(output, "-w", "json", status=1))["error"]
+    save(file, bad)
+    revert(output)
+    assert "Nothing to do" in revert(output)
+    assert content(client) == {b"pool": (b"20", 0)}
+
+
+def test_diff_shows_the_values_and_exits_with_6_if_they_differ(member: Member, client, file: Path) -> None:
+    revision = fill(client, ["/a/host", "/a/same", "/a/extra"], "db-failover")
+    file.write_text("# a comment\n/a/same: db-failover\n/a/pool: 20\n/a/host: db-primary\n")
+    before, command = content(client), load(member, file, "--source-prefix=/a/", "--delete-missing")
+    done = quorate(*command, "--diff")
+    assert (done.returncode, done.stderr, content(client)) == (6, "", before)
+    assert done.stdout.split("\n\n")[1:] == [
+        "Delete /a/extra:\n  -db-failover",
+        "Overwrite /a/host:\n  -db-failover\n  +db-primary",
+        "Create /a/pool:\n  +20",
+        "Dry run: nothing was changed.\n",
+    ]
+    last = json.loads(quorate(*command, "--diff", "-w", "json").stdout)["diff"][-1]
+    assert last == {"key": b64encode(b"/a/pool").decode(), "action": "create", "lines": ["+20"]}
+    assert "cannot be combined with --yes" in fails(*command, "--diff", "--yes")
+    succeeds(*command, "--yes")
+    assert "Nothing to do" in succeeds(*command, "--diff")
+    done = quorate("undo", f"--endpoints={member.endpoint}", "--prefix=/a/", f"--revision={revision}", "--diff")
+    assert (done.returncode, "Reset /a/host:\n  -db-primary\n  +db-failover" in done.stdout) == (6, True)
+
+
+def test_import_names_its_two_prefix_flags(member: Member, file: Path) -> None:
+    error = fails(*load(member, file, "--prefix=/a/"))
+    assert ("--source-prefix" in error, "--dest-prefix" in error) == (True, True)
+
+
+def test_revert_reads_a_value_that_begins_with_a_hash_as_it_was_imported(member: Member, client, file: Path) -> None:
+    revision = client.put("theme", "red").header.revision
+    file.write_text("theme: #00ff00\n")
+    assert "line 1: # begins a comment" in fails(*load(member, file, "--yes"))
+    client.put("theme", "")  # as an earlier release did
+    succeeds("undo", f"--endpoints={member.endpoint}", f"--import={file}", f"--revision={revision}", "--yes")
+    assert content(client) == {b"theme": (b"red", 0)}
 
 
 @pytest.mark.parametrize("is_applied", [False, True])

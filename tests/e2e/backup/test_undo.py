@@ -123,6 +123,49 @@ def test_undo_restores_a_prefix_and_prints_a_command_that_reverts_it(member: Mem
     assert content(client) == after
 
 
+def test_undo_leaves_a_held_lock_and_an_election_with_their_holders(member: Member, client) -> None:
+    revision = fill(client, ["/app/config"])
+    client.put("/app/config", "bad")
+    with client.lock("/app/lock"), client.election("/app/election", "node2"):
+        held = content(client) | {b"/app/config": (b"old", 0)}
+        output = succeeds(*undo(member, "--prefix=/app/", f"--revision={revision}", "--yes"))
+        assert "Leave out 2 keys that a lease has taken since" in output
+        assert "--include-leased" not in output.splitlines()[-1]
+        assert content(client) == held
+
+
+@pytest.mark.parametrize("flags", [(), ("--lease-ttl=60s",)])
+@pytest.mark.parametrize("is_former_leader_alive", [False, True])
+def test_undo_does_not_fail_patroni_over(member: Member, client, flags, is_former_leader_alive) -> None:
+    first, second = (client.lease_grant(600).ID for _ in range(2))
+    fill(client, ["/service/db/config", "/service/db/initialize"])
+    client.put("/service/db/members/pg2", "replica", lease=second)
+    revision = client.put("/service/db/leader", "pg1", lease=first).header.revision
+    client.put("/service/db/config", "bad")
+    client.put("/service/db/initialize", "old", lease=second)
+    client.put("/service/db/leader", "pg2", lease=second)
+    if not is_former_leader_alive:
+        client.lease_revoke(first)
+    command = undo(member, "--prefix=/service/db/", f"--revision={revision}", *flags, "--yes")
+
+    plan = json.loads(succeeds(*command, "-w", "json"))["plan"]
+    assert (plan["lease_taken"]["count"], plan["made_permanent"]["count"], plan["lease_ended"]["count"]) == (1, 1, 0)
+    assert list(content(client).values()) == [(b"old", 0), (b"old", 0), (b"pg2", second), (b"replica", second)]
+    assert "Nothing to do: 3 keys unchanged" in succeeds(*command)
+    succeeds(*command, "--include-leased")
+    assert client.get("/service/db/leader").value == (b"pg1" if flags or is_former_leader_alive else b"pg2")
+
+
+def test_undo_warns_of_a_live_lease_and_its_revert_deletes_that_key_again(member: Member, client) -> None:
+    revision = client.put("/app/lock", "", lease=client.lease_grant(600).ID).header.revision
+    client.delete("/app/lock")
+    done = quorate(*undo(member, "--prefix=/app/", f"--revision={revision}", "--yes"))
+    assert "Put back 1 key with a lease that is still alive:\n  /app/lock" in done.stdout
+    assert "Warning: some keys return with a lease" in done.stderr
+    assert "Include 1 key that a lease has taken" in run_suggested_command(done.stdout)
+    assert content(client) == {}
+
+
 @pytest.mark.parametrize("key", ["/routes/1", "-a b"])
 def test_undo_of_one_key_leaves_longer_keys_alone(member: Member, client, key: str) -> None:
     fill(client, [key, f"{key}0"])

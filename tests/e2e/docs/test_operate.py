@@ -146,7 +146,7 @@ def test_import_copies_a_prefix_and_undo_reverts_it(shell):
         old.put("/app/cache", "on")
         old.put("/app/db", database := b"host=db1\nport=5432\n")
         old.put("/app/leader", "3", lease=old.lease_grant(600).ID)
-        new.put("/app/db", "before")
+        new.put("/app/db", before := b"host=db2\nport=5432\n")
 
         def follow(heading, flags="--yes"):
             script = commands(heading, "operate/mirror.md")[0].strip()
@@ -156,13 +156,14 @@ def test_import_copies_a_prefix_and_undo_reverts_it(shell):
             assert_sample(output.replace(destination.endpoint, "destination:2379"), heading, "operate/mirror.md")
 
         follow("Export a prefix", flags="")
+        follow("Review an import", flags="|| test $? = 6")
         follow("Copy a prefix once")
         follow("Change the prefix")
         new.put("/app/old", "1")
         follow("Delete the keys that the file lacks")
         follow("Revert an import")
         found = {pair.key: pair.value for pair in new.range("/", prefix=True).kvs}
-        assert found == {b"/app/db": b"before", b"/test/app/cache": b"on", b"/test/app/db": database}
+        assert found == {b"/app/db": before, b"/test/app/cache": b"on", b"/test/app/db": database}
 
 
 def test_undo_brings_back_one_key(shell):
@@ -172,6 +173,15 @@ def test_undo_brings_back_one_key(shell):
         client.delete("/routes/1")
         script = f'unset "${{!ETCDCTL_@}}"; ETCDCTL_ENDPOINTS={member.endpoint} {commands(*section)[0].strip()} --yes'
         assert_sample(shell.run(script), *section)
+
+
+def test_undo_brings_back_keys_from_a_snapshot_file(shell):
+    section = ("Undo from a snapshot file", "recover/undo.md")
+    with EmbeddedMember() as member:
+        script = f"""unset "${{!ETCDCTL_@}}"; export ETCDCTL_ENDPOINTS={member.endpoint}
+            etcdctl put /config/cache 1; etcdctl put /config/db 2; etcdctl snapshot save snapshot.db
+            etcdctl del --prefix /config/"""
+        assert_sample(shell.run(f"{{ {script}; }} >/dev/null 2>&1; {commands(*section)[0].strip()} --yes"), *section)
 
 
 def test_clients_names_the_user_whose_writes_waited(lab):

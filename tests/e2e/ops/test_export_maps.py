@@ -75,6 +75,19 @@ def test_file_keeps_its_bytes_in_later_releases() -> None:
     ]
 
 
+def test_json_value_is_written_in_single_quotes() -> None:
+    assert map_writer.entry(b"a", rb"""{"uri":"\/it's"}""") == r"""a: '{"uri":"\/it''s"}'""" + "\n"
+
+
+def test_key_may_follow_the_end_marker() -> None:
+    assert read(written({b"/a/1": b"x\n\n"}) + "/a/2: added\n") == {"/a/1": "x\n\n", "/a/2": "added"}
+
+
+def test_comment_and_conflict_markers_are_accepted_where_they_are_no_mistake() -> None:
+    text = 'a: # a note\nb: "" #00ff00\nc:\n#d: 1\ne: x #y\nf: |\n  =======\n'
+    assert read(text) == {"a": "", "b": "", "c": "", "e": "x", "f": "=======\n"}
+
+
 def test_scalar_is_the_text_that_was_typed() -> None:
     words = WORDS[:-2]
     assert read("".join(f"{word}: {word}\n" for word in words)) == {word: word for word in words}
@@ -138,7 +151,12 @@ def test_export_that_is_cut_anywhere_is_refused() -> None:
         ('{"count":3}', "--count-only"),
         ('"ClusterID" : 1\n"Key" : "a"\n', "invalid JSON"),
         ("Error: context deadline exceeded\n", "invalid JSON"),
-        (f"{HEADER}a: 1\n{END_MARKER}\nb: SECRET\n", "line 4: a key follows"),
+        ("app:\n  db: SECRET\n", "as in /app/db/url: VALUE"),
+        ("é: 1\nb: #SECRET\n", "line 2: # begins a comment"),
+        ("a: !!str  #SECRET\n", "line 1: # begins a comment"),
+        ("<<<<<<< HEAD\na: SECRET\n=======\n>>>>>>> other\n", "line 1: the file has a merge conflict"),
+        ('a: "x\r\n=======\r\n  SECRET"\r\n', "line 2: the file has a merge conflict"),
+        ('{\n<<<<<<< HEAD\n"a": "SECRET"\n', "line 2: the file has a merge conflict"),
         (f"{HEADER}a: 1\n{END_MARKER}\n" * 2, "line 4: a second export"),
         (f"a: 1\n{END_MARKER}\n", "line 2: the export ends here, but lacks its first line"),
         (f"# quorate export: prefix /a\na: 1\n{END_MARKER}\n", "line 1: the header is invalid"),

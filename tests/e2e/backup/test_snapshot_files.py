@@ -1,0 +1,177 @@
+"""`quorate undo --from FILE` and `quorate export --from FILE`, with the snapshots of each version of etcd."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.ops.backup import database
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo import sorter
+from tests.e2e.backup.exports import revert
+from tests.e2e.backup.harness import fails, member_flags, quorate, succeeds
+from tests.e2e.backup.keys import content, fill
+from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running
+
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
+
+KINDS = ["quorate", "3.4", *[pytest.param(each, marks=pytest.mark.tier("release")) for each in ("3.5", "3.6", "3.7")]]
+NO_CLUSTER = "--endpoints=unix:none"
+
+
+def save(member: Member, path: Path) -> Path:
+    assert member.etcdctl("snapshot", "save", str(path)).returncode == 0
+    path.chmod(0o400)
+    return path
+
+
+def undo(member: Member, *words: object) -> tuple[object, ...]:
+    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
+
+
+@pytest.fixture(scope="module")
+def snapshot(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    with running("quorate") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        fill(client, [f"/app/{number:03}" for number in range(300)], "VALUE" * 20)
+        return save(member, tmp_path_factory.mktemp("snapshot") / "snapshot.db")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_export_and_undo_read_every_revision_that_a_snapshot_has(kind: str, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(database, "KEYS_IN_MEMORY", 50)
+    monkeypatch.setattr(sorter, "RUN_BYTES", 20_000)
+    with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        fill(client, [f"/app/{number}" for number in range(300)] + ["/apple"], '{"a": 1}')
+        oldest = client.delete("/app/1", prefix=True).header.revision
+        client.compact(oldest)
+        client.put(b"/app/\xff", b"\0" * 9000)
+        client.put("/app/leased", "x", lease=client.lease_grant(600).ID)
+        client.delete("/app/2")
+        newest = fill(client, ["/app/1", "/app/3"], "new")
+        file, before = save(member, tmp_path / "snapshot.db"), content(client, "/app/")
+        saved, source = file.read_bytes(), f"--from={file}"
+        for words in (["--prefix=/app/"], ["/app/2"], ["--all-keys"]):
+            for revision in ([], *([f"--revision={each}"] for each in range(oldest, newest + 1))):
+                live = quorate("export", *words, *revision, f"--endpoints={member.endpoint}")
+                read = quorate("export", *words, *revision, source, NO_CLUSTER)
+                assert (read.returncode, read.stdout, read.stderr) == (0, live.stdout, live.stderr)
+        for revision in (oldest - 1, newest + 1):
+            assert f"from {oldest} to {newest}" in fails("export", "--all-keys", source, f"--revision={revision}")
+
+        client.delete("/app", prefix=True)
+        client.compact(fill(client, ["/app/later"]))
+        after = content(client)
+        output = succeeds(*undo(member, "--prefix=/app/", source, "--yes"))
+        assert f"has revision {newest}, and these members: m1 ({client.status().header.member_id:x})" in output
+        assert (content(client), file.read_bytes()) == (before, saved)
+        assert "--from" not in output.splitlines()[-1]
+        revert(output)
+        assert content(client) == after
+
+
+def test_undo_needs_a_flag_for_a_snapshot_from_before_a_restore_and_never_reads_the_cluster(tmp_path: Path) -> None:
+    with running("quorate") as member:
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            client.put("/app/db", "first")
+            older = save(member, tmp_path / "older.db")
+            revision = client.put("/app/db", "lost").header.revision
+        command = undo(member, "--prefix=/app/", f"--from={save(member, tmp_path / 'newer.db')}", "--yes")
+        for flags, error in (([], "is already at revision"), (["--initial-cluster-token=new"], "none of the members")):
+            member.stop()
+            shutil.rmtree(member.data_dir)
+            assert not run(
+                *QUORATE_ETCDUTL, "snapshot", "restore", str(older), *member_flags(member), *flags
+            ).returncode
+            with BlockingClient(member.start().endpoint, timeout_s=30) as client:
+                assert error in fails(*command)
+                assert client.put("/app/db", "other").header.revision == revision
+                found = json.loads(succeeds(*command, "--allow-other-cluster", "-w", "json"))
+                assert (found["source"], found["snapshot"]["revision"]) == ("snapshot", revision)
+                assert content(client) == {b"/app/db": (b"lost", 0)}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_user_without_the_root_role_brings_back_a_prefix(kind: str, tmp_path: Path) -> None:
+    with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        client.put("/app/db", "kept")
+        file = save(member, tmp_path / "snapshot.db")
+        client.delete("/app/db")
+        for line in (
+            *("user add root:r", "user grant-role root root", "user add app:a", "role add app"),
+            *("role grant-permission app readwrite /app/ --prefix", "user grant-role app app", "auth enable"),
+        ):
+            assert member.etcdctl(*line.split()).returncode == 0
+        assert "Recreated 1 key" in succeeds(*undo(member, "--prefix=/app/", f"--from={file}", "--user=app:a", "--yes"))
+
+
+def test_database_is_read_only_while_its_member_is_stopped() -> None:
+    with running("quorate") as member:
+        command = ("export", "key", f"--from={member.data_dir}/member/snap/db")
+        assert "is in use" in fails(*command)
+        assert command[2] in fails("export", "key", f"--from={member.data_dir}")
+        for value in ("one", "two", "three"):  # the current meta page alternates
+            assert member.etcdctl("put", "key", value).returncode == 0
+            member.stop()
+            done = quorate(*command)
+            assert (f"key: {value}\n" in done.stdout, "has no checksum" in done.stderr) == (True, True)
+            member.start()
+
+
+def replaced(data: bytes, at: int, new: bytes) -> bytes:
+    return data[:at] + new + data[at + len(new) :]
+
+
+@pytest.mark.parametrize(
+    ("damage", "error"),
+    [
+        (lambda data: data.replace(b"VALUE", b"VALVE", 1), "checksum mismatch"),
+        (lambda data: data[:-4096], "truncated"),
+        (lambda data: data[:-10], "ends in the middle"),
+        (lambda data: data + b"\n", "ends in the middle"),
+        (lambda data: replaced(data[:-32], 4096 + 40, b"\xff"), "meta page checksum"),
+        (lambda data: replaced(data[:-32], data.index(b"/app/150") // 4096 * 4096, bytes(4096)), "is corrupt: page"),
+        (lambda data: data[:-32].replace(b"\n\x08/app/150", b"\n\x7f/app/150"), "cannot unmarshal"),
+        (lambda data: data[:-32].replace(b"/app/150\x10\x03\x18\x03", b"/app/150\x10\x03\x18\x04"), "mod_revision"),
+        (lambda data: b"\x1f\x8b" + data, "unpack it first"),
+        (lambda data: b"", "is not a file from"),
+    ],
+)
+def test_damage_is_refused_before_anything_is_written(snapshot: Path, tmp_path: Path, damage, error: str) -> None:
+    (file := tmp_path / "damaged.db").write_bytes(damage(snapshot.read_bytes()))
+    for words in (["export"], ["undo", "--yes"]):
+        done = quorate(*words, "/app/000", f"--from={file}", NO_CLUSTER)
+        assert (done.returncode, done.stdout) == (1, "")
+        assert error in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        (["undo", "key", "--to=14:05"], "--to cannot be used with a snapshot file"),
+        (["undo", "--before-delete=key"], "--before-delete cannot be used with a snapshot file"),
+        (["undo", "key", "--history=1"], "--history applies only to a backup archive"),
+        (["export", "key", "--at=14:05"], "--at cannot be used with a snapshot file"),
+        (["undo", "key", "--from=missing.db"], "missing.db: no such snapshot file"),
+        (["export", "key", "--from=missing.db"], "missing.db: no such snapshot file"),
+        (["export", "key", "--from=."], "--from needs a snapshot file"),
+        (["export", "key", "--from=/dev/null"], "cannot read a pipe"),
+    ],
+)
+def test_wrong_flags_are_explained(snapshot: Path, words: list[str], error: str) -> None:
+    assert error in fails(words[0], f"--from={snapshot}", *words[1:], NO_CLUSTER)
+
+
+def test_sorter_keeps_its_chunks_small_if_large_rows_are_adjacent(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(sorter, "RUN_BYTES", 1_000_000)
+    monkeypatch.setattr(sorter, "CHUNK_BYTES", 5_000)
+    rows = [(number % 100, number, b"%d" % number * (1 if number % 100 else 2000)) for number in range(9000)]
+    with closing(sorter.Sorter(Scratch(str(tmp_path)))) as keys:
+        for row in rows:
+            keys.add(row, len(row[2]))
+        assert list(keys) == sorted(rows)
+        assert max(length for places in keys._runs for _, length in places) <= 20_000
