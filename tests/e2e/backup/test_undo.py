@@ -126,7 +126,7 @@ def test_undo_restores_a_prefix_and_prints_a_command_that_reverts_it(member: Mem
 def test_undo_leaves_a_held_lock_and_an_election_with_their_holders(member: Member, client) -> None:
     revision = fill(client, ["/app/config"])
     client.put("/app/config", "bad")
-    with client.lock("/app/lock"), client.election("/app/election", "node2"):
+    with client.lock("/app/lock"), client.lead("/app/election", "node2"):
         held = content(client) | {b"/app/config": (b"old", 0)}
         output = succeeds(*undo(member, "--prefix=/app/", f"--revision={revision}", "--yes"))
         assert "Leave out 2 keys that a lease has taken since" in output
