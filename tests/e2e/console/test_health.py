@@ -55,7 +55,7 @@ def test_unwatched_console_reads_metrics_rarely_until_something_happens(
 
     monkeypatch.setattr(Client, "status", status)
     monkeypatch.setattr(recorder, "asyncio", SimpleNamespace(**{**vars(asyncio), "sleep": sleep}))
-    monkeypatch.setattr(sampler, "scrape", scrape := AsyncMock(wraps=sampler.scrape))
+    monkeypatch.setattr(sampler, "scrape_member", scrape := AsyncMock(wraps=sampler.scrape_member))
 
     async def scrapes(intervals: int) -> list[int]:
         """Let the recorder run, and return how often it read /metrics in each interval."""

@@ -17,7 +17,7 @@ from quorate.client import Client, EtcdError
 from quorate.client.target import TlsOptions, parse_targets
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.keys.times import times_of
-from quorate.ops.probe import cluster, sampler
+from quorate.ops.probe import cluster
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.ports import PortProbe, probe_tls_port
@@ -51,8 +51,7 @@ def test_member_is_identified_by_its_status_response(
             raise served
         return served
 
-    monkeypatch.setattr(sampler, "scrape", scrape)
-    monkeypatch.setattr("quorate.ops.probe.members.scrape", scrape)
+    monkeypatch.setattr("quorate.ops.probe.scrape.scrape", scrape)
 
     async def work() -> None:
         poller = Sampler(Access([etcd.endpoint]), etcd.endpoint)
