@@ -120,8 +120,14 @@ def test_revert_fails_if_the_file_was_reverted_first(member: Member, client, fil
     save(file, bad)
     output = succeeds(*load(member, file, "--yes"))
     save(file, {"pool": "20"})
-    assert "Nothing was reverted." in revert(output, status=1)
-    assert "import an earlier version" in json.loads(revert(output, "-w", "json", status=1))["error"]
+    command, imported = shlex.split(output.splitlines()[-1])[1:], content(client)
+    assert "import an earlier version" in fails(*command, "--yes")
+    fails(*command, "--diff")
+    client.put("later", "x")
+    save(file, bad | {"later": "x"})
+    assert "nothing was reverted" in fails(*command, "--yes")
+    assert client.delete("later").deleted
+    assert content(client) == imported
     save(file, bad)
     revert(output)
     assert "Nothing to do" in revert(output)

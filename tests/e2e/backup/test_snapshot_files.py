@@ -81,8 +81,13 @@ def test_undo_needs_a_flag_for_a_snapshot_from_before_a_restore_and_never_reads_
             older = save(member, tmp_path / "older.db")
             revision = client.put("/app/db", "lost").header.revision
         command = undo(member, "--prefix=/app/", f"--from={save(member, tmp_path / 'newer.db')}", "--yes")
-        for flags, error in (([], "is already at revision"), (["--initial-cluster-token=new"], "none of the members")):
+        for name, flags, error in (
+            ("m1", [], "is already at revision"),
+            ("m1", ["--initial-cluster-token=new"], "none of the members"),
+            ("other", [], "none of the members"),  # with the same ID
+        ):
             member.stop()
+            member.name = name
             shutil.rmtree(member.data_dir)
             assert not run(
                 *QUORATE_ETCDUTL, "snapshot", "restore", str(older), *member_flags(member), *flags

@@ -142,13 +142,16 @@ def test_undo_does_not_fail_patroni_over(member: Member, client, flags, is_forme
     client.put("/service/db/members/pg2", "replica", lease=second)
     revision = client.put("/service/db/leader", "pg1", lease=first).header.revision
     client.put("/service/db/config", "bad")
+    client.put("/service/db/members/pg2", "primary", lease=second)
     client.put("/service/db/initialize", "old", lease=second)
     client.put("/service/db/leader", "pg2", lease=second)
     if not is_former_leader_alive:
         client.lease_revoke(first)
     command = undo(member, "--prefix=/service/db/", f"--revision={revision}", *flags, "--yes")
 
-    plan = json.loads(succeeds(*command, "-w", "json"))["plan"]
+    found = json.loads(succeeds(*command, "-w", "json"))
+    plan = found["plan"]
+    assert "--include-leased" not in found["result"]["revert"]
     assert (plan["lease_taken"]["count"], plan["made_permanent"]["count"], plan["lease_ended"]["count"]) == (1, 1, 0)
     assert list(content(client).values()) == [(b"old", 0), (b"old", 0), (b"pg2", second), (b"replica", second)]
     assert "Nothing to do: 3 keys unchanged" in succeeds(*command)

@@ -22,6 +22,7 @@ REFERENCE = b'{"kind":"Gateway","ref":{"kind":"Secret"}}'
         (b"k8s\0hidden", b"a", ["old value: binary, 10 bytes", "+a"]),
         (SECRET, b"hidden", ["old value: Kubernetes Secret, 59 bytes", "new value: Kubernetes Secret, 6 bytes"]),
         (None, b"apiVersion: v1\nkind: Secret\n", ["new value: Kubernetes Secret, 28 bytes"]),
+        (None, b'{"kind":"List","items":[%b]}' % SECRET, ["new value: Kubernetes Secret, 85 bytes"]),
         (REFERENCE, None, [f"-{REFERENCE.decode()}"]),
         (b"a", b"a", ["same value, other lease"]),
     ],

@@ -19,7 +19,7 @@ from quorate.cli.quorate.shared.archive import explained, warn
 from quorate.cli.quorate.shared.export_file import file_error
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.selection import revision_of, selection_of
-from quorate.cli.quorate.shared.snapshot_file import opened_snapshot, snapshot_path
+from quorate.cli.quorate.shared.snapshot_flag import opened_snapshot, snapshot_path
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
 from quorate.ops.backup.scratch import Scratch
@@ -116,7 +116,7 @@ def _from_file(context: Context, key: bytes, is_prefix: bool) -> None:
         keys, origin = read_file(file, scope, revision, Scratch(context.text("work-dir")))
     for text in origin.warnings:
         warn(text)
-    with closing(keys), _output() as output:
+    with explained(), closing(keys), _output() as output:
         printer = _Printer(output, key, is_prefix)
         for name, value, lease, _ in keys:
             printer.add(name, value, lease)

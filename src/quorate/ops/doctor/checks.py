@@ -73,6 +73,7 @@ def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
 
 # -- Consensus
 
+_IF_CUT_OFF = f"If it is running, it may not reach its peers. {PEER_CAUSES}"
 _PEER_ADVICE = f"{PEER_CAUSES} Otherwise check the firewalls both ways, and the peer URLs in `etcdctl member list`."
 
 
@@ -118,6 +119,8 @@ def members_down(state: ClusterState) -> Found:
             "members have --auto-membership, start it too: it will rejoin. Without that setting, replace it as "
             "the runbook describes before you start it."
         )
+        if any(member.timed_out for member in down):  # upstream etcd serves no client until it has reached its peers
+            advice += f" {_IF_CUT_OFF}"
     elif 2 * len(state.started_voters()) > voters:
         advice = f"{QUORUM_ADVICE} {IF_RUNNING}"
     else:
@@ -307,7 +310,7 @@ def unstarted(state: ClusterState) -> Found:
             yield (
                 ERROR if needed else WARNING,
                 f"{text}; {_quorum_effect(0)}" if needed else text,
-                "Start it." if divergence_check(state) else f"{advice} If it is running, it is cut off. {PEER_CAUSES}",
+                "Start it." if divergence_check(state) else f"{advice} {_IF_CUT_OFF}",
             )
 
 

@@ -29,6 +29,7 @@ _MARKS: Final = re.compile(
 )
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _QUOTED_INPUT: Final = re.compile(r", but (found|got).*|(?<=character) ['\"].*['\"]|(?<=handle) .*|codec .*")
+_EMPTY_MAP: Final = re.compile(rf"\A({HEADER}[^\r\n]*+\r?\n?)\{{\}}(?=[\r\n])")
 _TIGHT_COMMENT: Final = re.compile(r"[ \t]*+#\S")
 _JSON_TOKEN: Final = re.compile(r'[{\["]|[^\s,:}]+')
 
@@ -56,6 +57,7 @@ class MapReader:
 
     def __init__(self, text: str, bytes_max: int, allows_tight_comments: bool) -> None:
         self.exported: Exported | None = None  # valid after the last entry
+        text = _EMPTY_MAP.sub(r"\1  ", text, count=1)  # keys may have been added to an empty export
         self._text = text if text.endswith("\n") else text + "\n"  # or a last block scalar would lose its line break
         self._bytes_max = bytes_max
         self._allows_tight_comments = allows_tight_comments

@@ -61,6 +61,7 @@ class Step(NamedTuple):
     value: bytes = b""
     lease: int = 0
     needs_lease: bool = False  # its lease has ended, and it gets a new one
+    takes_key: bool = False  # it gives its lease a key that is absent, or that has another lease and another value
 
     @property
     def size(self) -> int:
@@ -79,7 +80,7 @@ class Writer:
         self.written = dict.fromkeys(ACTIONS, 0)
         self.skipped = {reason: Keys() for reason in (CHANGED, LEASE_ENDED, TOO_LARGE)}
         self.in_doubt = False  # a transaction that is not counted in `written` may have been applied
-        self.wrote_lease = False  # a key that is counted in `written` got a lease
+        self.took_key = False  # a step that is counted in `written` has `takes_key`
         self.ended_leases: set[int] = set()  # steps with these leases are skipped
         self._skip_forbidden_leases = skip_forbidden_leases
         self._ops_max = OPS_MAX
@@ -121,7 +122,7 @@ class Writer:
 
     def _count(self, step: Step) -> None:
         self.written[step.action] += 1
-        self.wrote_lease |= bool(step.lease)
+        self.took_key |= step.takes_key
 
     async def _commit(self, client: Client, batch: list[Step]) -> bool:
         """Return whether the comparisons held. They make it safe to retry a transaction whose outcome is unknown."""

@@ -142,6 +142,8 @@ def explained() -> Iterator[None]:
         yield
     except (ArchiveError, CorruptError) as error:
         raise ExitError(ERROR, clean(str(error))) from None
+    except MemoryError:
+        raise ExitError(ERROR, "not enough memory") from None
     except BrokenPipeError:
         raise
     except OSError as error:

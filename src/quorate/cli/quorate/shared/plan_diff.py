@@ -7,12 +7,13 @@ import re
 from typing import Final
 
 from quorate.base.gotext import quote
+from quorate.cli.quorate.shared.hints import plural
 from quorate.ops.keys.linediff import changes
 from quorate.ops.keys.map_writer import text_of
 from quorate.ops.keys.rendering import CONTEXT_LINES
 
 _SECRETS: Final = b"/registry/secrets/"
-_SECRET_KINDS: Final = ("Secret", "SecretList")
+_SECRET_KINDS: Final = ("Secret", "SecretList", "List")  # the last one only if it names that kind
 _SECRET_KIND: Final = re.compile(rb"""kind["']? *: *["']?Secret""")
 _LOOKS_QUOTED: Final = re.compile(r'"(.* |.*\\.*)"')
 
@@ -35,7 +36,7 @@ def _shown(name: str, value: bytes | None, is_secret: bool) -> tuple[str, list[s
     if not value:
         return "", [f"{name} value: empty"]
     if is_secret or (text := text_of(value)) is None:
-        return "", [f"{name} value: {'Kubernetes Secret' if is_secret else 'binary'}, {len(value):,} bytes"]
+        return "", [f"{name} value: {'Kubernetes Secret' if is_secret else 'binary'}, {plural(len(value), 'byte')}"]
     return "\n".join(map(_escaped, text.split("\n"))), []
 
 

@@ -18,19 +18,24 @@ _ACTIONS: Final = {
     RESET: "Reset {} changed since",
     DELETE: "Delete {} created since",
 }
+CHANGED_FILE_ADVICE: Final = (
+    "use the file as it was imported, or import an earlier version of it with --source-prefix and --delete-missing"
+)
 _LEASE_WARNING: Final = (
     "some keys return with a lease that is still alive. If one is a lock that was released, other clients will wait "
     "for it until you delete the key, or its lease ends"
 )
 
 
-def undo_report(plan: Plan, origin: Origin, keys_hash: str) -> Report:
-    """Describe what an undo will do. `keys_hash` is that of the import's file, if it is known."""
+def undo_report(plan: Plan, origin: Origin) -> Report:
+    """Describe what an undo will do."""
     groups = {**plan.actions, "lease_ended": plan.lease_ended, "made_permanent": plan.made_permanent}
     groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive}
     shortfall = ""
     if isinstance(plan, ImportUndoPlan):
-        groups["not_imported"], shortfall = plan.not_imported, _shortfall(plan, keys_hash)
+        groups["not_imported"] = plan.not_imported
+        if count := plan.not_imported.count:
+            shortfall = f"the revert left out {plural(count, 'key')}. If the file has changed, {CHANGED_FILE_ADVICE}"
     fields: dict[str, object] = {
         "revision": origin.revision,
         "source": origin.kind,
@@ -44,16 +49,6 @@ def undo_report(plan: Plan, origin: Origin, keys_hash: str) -> Report:
     warnings = [*origin.warnings, *[_LEASE_WARNING] * bool(plan.lease_alive.count)]
     summary = "Recreated {}, reset {} and deleted {}."
     return Report(lines, fields, warnings, {each: each for each in _ACTIONS}, summary, shortfall)
-
-
-def _shortfall(plan: ImportUndoPlan, keys_hash: str) -> str:
-    """Return why an import is not reverted completely, or ""."""
-    advice = "use the file as it was imported, or import an earlier version of it with --delete-missing"
-    if keys_hash not in ("", plan.keys_hash):
-        return f"the file has other keys than when it was imported, so the revert may be incomplete; {advice}"
-    if count := plan.not_imported.count:
-        return f"the revert is incomplete: it left out {plural(count, 'key')}. If the file has changed, {advice}"
-    return ""
 
 
 def _heading(plan: Plan, origin: Origin) -> list[str]:

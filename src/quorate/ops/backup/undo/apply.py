@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorate.client.aio import Client
+from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.scope import Progress
 from quorate.ops.backup.undo.source import UndoError
 from quorate.ops.keys.writer import Step, Writer
 
@@ -25,9 +25,9 @@ class Applier(Writer):
         return self.in_doubt or any(self.written.values())
 
     @property
-    def has_written_lease(self) -> bool:
-        """Whether a key may have been written with a lease."""
-        return self.wrote_lease or (self.in_doubt and any(step.lease for step in self._batch))
+    def has_taken_key(self) -> bool:
+        """Whether a key may have been written that another undo would leave out, because a lease has taken it."""
+        return self.took_key or (self.in_doubt and any(step.takes_key for step in self._batch))
 
     async def prepare(self, client: Client) -> None:
         """Set `revision_before`. Raises EtcdError and UndoError."""

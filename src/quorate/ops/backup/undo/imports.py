@@ -93,7 +93,6 @@ class ImportUndoPlan(Plan):
     def __init__(self, export: Export, scratch: Scratch, delete_under: bytes = b"") -> None:
         super().__init__(_scope_of(export, delete_under), scratch)
         self.not_imported = Keys()  # they have changed, but not to the file's value
-        self.keys_hash = export.keys_hash()
         self._export = export
 
     async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:

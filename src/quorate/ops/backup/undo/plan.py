@@ -15,8 +15,9 @@ from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import PermissionDeniedError
+from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.undo.scope import Progress, Scan, Scope
+from quorate.ops.backup.undo.scope import Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import OldKey
 from quorate.ops.keys.writer import ACTIONS, DELETE, RECREATE, RESET, Keys, Step
@@ -51,7 +52,7 @@ class Plan:
         self.made_permanent = Keys()  # they have a lease now, and had none
         self.unchanged = 0
         self.size = 0
-        self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool]]] = Sorter(scratch)
+        self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool, bool]]] = Sorter(scratch)
         self._changes: Sorter[Change] = Sorter(scratch)
         self._alive: dict[int, bool] = {}
         self._pending: list[tuple[OldKey, KeyValue | None]] = []
@@ -102,8 +103,7 @@ class Plan:
         if now is not None and now.lease == lease and now.value == value:
             self.unchanged += 1
         elif lease:
-            is_taken = now is not None and now.lease not in (0, lease) and now.value != value
-            if is_taken and self._leaves_out(key):
+            if now is not None and _has_other_holder(old, now) and self._leaves_out(key):
                 return
             # A copy, because `now` would keep its whole page in memory.
             self._pending.append((old, now and KeyValue.FromString(now.SerializeToString())))
@@ -139,7 +139,8 @@ class Plan:
     def _put(self, old: OldKey, now: KeyValue | None, needs_lease: bool = False) -> None:
         key, value, lease, created = old
         action, seen = (RECREATE, 0) if now is None else (RESET, now.mod_revision)
-        self._add(Step(key, action, seen, value, lease, needs_lease), created, now)
+        takes_key = bool(lease) and (now is None or _has_other_holder(old, now))
+        self._add(Step(key, action, seen, value, lease, needs_lease, takes_key), created, now)
 
     def _delete(self, now: KeyValue) -> None:
         if not (now.lease and self._leaves_out(now.key)):
@@ -167,6 +168,12 @@ class Plan:
         if self.keeps_changes:
             current, planned = None if now is None else now.value, None if step.action == DELETE else step.value
             self._changes.add((step.key, step.action, current, planned), step.size + len(current or b""))
+
+
+def _has_other_holder(old: OldKey, now: KeyValue) -> bool:
+    """Return whether a key that had a lease now has another lease and another value."""
+    _, value, lease, _ = old
+    return now.lease not in (0, lease) and now.value != value
 
 
 async def _is_alive(client: Client, lease: int) -> bool:

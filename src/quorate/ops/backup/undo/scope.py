@@ -7,7 +7,7 @@ level: ROOT/GROUP/RESOURCE/NAMESPACE/NAME, where GROUP contains a dot or is "ser
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -15,6 +15,7 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import PermissionDeniedError
 from quorate.client.ranges import prefix_end, span
+from quorate.ops.backup.progress import Progress
 from quorate.ops.keys.paging import Pager
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import KeyValue
@@ -22,9 +23,6 @@ from quorate.proto.kv_pb2 import KeyValue
 PAGE_KEYS_MAX: Final = 1000
 BATCH_KEYS: Final = 64  # single keys that are read together
 READ_TIMEOUT_S: Final = 60.0
-
-Progress = Callable[[str, int, int], None]
-"""Called with a stage, the bytes that are done, and the total bytes."""
 
 
 @dataclass(frozen=True)

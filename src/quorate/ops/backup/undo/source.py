@@ -19,10 +19,11 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, load_histories, separated
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
+from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Point, Target, choose_history, later_writes, locate
-from quorate.ops.backup.undo.scope import Progress, Scan, Scope
+from quorate.ops.backup.undo.scope import Scan, Scope
 from quorate.ops.backup.undo.snapshot_file import SnapshotFile
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.keys.history import last_deletion, oldest_revision
@@ -218,7 +219,9 @@ def read_file(file: SnapshotFile, scope: Scope, revision: int, scratch: Scratch)
 async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile) -> str:
     """Return why a file does not seem to be an earlier state of the cluster, or "". Raises EtcdError."""
     header = (await client.range(scope.probe, count_only=True)).header
-    if header.member_id not in file.members and file.members.keys().isdisjoint(m.ID for m in await client.members()):
+    # Clusters with the same peer URLs have the same IDs, so the names count too. A proxy lists no member with an ID.
+    listed = {(each.ID, each.name) for each in await client.members() if each.ID}
+    if listed.isdisjoint(file.members.items()) if listed else header.member_id not in file.members:
         return f"the cluster has none of the members of {file.path}: {show_members(file)}"
     if header.revision < file.revision:
         return f"the cluster is at revision {header.revision}, but {file.path} is already at revision {file.revision}"
