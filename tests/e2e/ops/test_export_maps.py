@@ -81,7 +81,7 @@ def test_json_value_is_written_in_single_quotes() -> None:
 
 def test_key_may_follow_the_end_marker() -> None:
     assert read(written({b"/a/1": b"x\n\n"}) + "/a/2: added\n") == {"/a/1": "x\n\n", "/a/2": "added"}
-    assert read(written({}) + "/a/2: added\n") == {"/a/2": "added"}
+    assert read(f"# a note\n{written({})}/a/2: added\n") == {"/a/2": "added"}
 
 
 def test_comment_and_conflict_markers_are_accepted_where_they_are_no_mistake() -> None:

@@ -29,7 +29,7 @@ _MARKS: Final = re.compile(
 )
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _QUOTED_INPUT: Final = re.compile(r", but (found|got).*|(?<=character) ['\"].*['\"]|(?<=handle) .*|codec .*")
-_EMPTY_MAP: Final = re.compile(rf"\A({HEADER}[^\r\n]*+\r?\n?)\{{\}}(?=[\r\n])")
+_EMPTY_MAP: Final = re.compile(rf"^({HEADER}[^\r\n]*+\r?\n?)\{{\}}(?=[\r\n])", re.MULTILINE)
 _TIGHT_COMMENT: Final = re.compile(r"[ \t]*+#\S")
 _JSON_TOKEN: Final = re.compile(r'[{\["]|[^\s,:}]+')
 

@@ -221,8 +221,10 @@ async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile) -> str
     header = (await client.range(scope.probe, count_only=True)).header
     # Clusters with the same peer URLs have the same IDs, so the names count too. A proxy lists no member with an ID.
     listed = {(each.ID, each.name) for each in await client.members() if each.ID}
-    if listed.isdisjoint(file.members.items()) if listed else header.member_id not in file.members:
-        return f"the cluster has none of the members of {file.path}: {show_members(file)}"
+    if not listed and header.member_id not in file.members:
+        return f"the endpoint is a proxy, and {file.path} lacks the member behind it, {header.member_id:x}"
+    if listed and listed.isdisjoint(file.members.items()):
+        return f"the cluster has none of the members of {file.path}, by name and ID: {show_members(file)}"
     if header.revision < file.revision:
         return f"the cluster is at revision {header.revision}, but {file.path} is already at revision {file.revision}"
     return ""
