@@ -101,7 +101,9 @@ def test_alerts_fire_and_stay_silent(source, tmp_path):
 def comparable(name, labels):
     """Return a series without what depends on the cluster or on Prometheus."""
     varying = {*MEMBER_IDS, "prefix"}
-    return name, *sorted((key, "" if key in varying else labels[key]) for key in labels if key != "instance")
+    return name, *sorted(
+        (key, "" if key in varying else labels[key]) for key in labels if key not in ("instance", "job")
+    )
 
 
 @pytest.mark.process

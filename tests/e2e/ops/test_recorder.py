@@ -283,9 +283,9 @@ def test_members_that_share_an_advertised_url_are_not_reported_as_down(
         async def work() -> None:
             # Each connection reaches a different member than intended, and the third member is never reached.
             first, second, third = sorted(made.members, key=lambda each: int(made.id_of(each), 16))
-            for scrape in (sampler.scrape, no_metrics):
+            for scrape in (sampler.scrape_member, no_metrics):
                 with monkeypatch.context() as patch:
-                    patch.setattr(sampler, "scrape", scrape)
+                    patch.setattr(sampler, "scrape_member", scrape)
                     backends = itertools.chain([second, second], itertools.repeat(first))
                     async with load_balancer(backends, port=port), Recorder(Access([url]), interval_s=0.1) as recording:
                         moment = await settled(recording, 3)
