@@ -5,7 +5,8 @@ BIN := .venv/bin
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
-KUBERNETES := $(CACHE)/kubernetes-1.38
+KUBERNETES := $(CACHE)/kubernetes-1.38/kube-scheduler
+KWOK := $(CACHE)/kwok-0.8.0
 LAST_RELEASE := 859fd1ee
 NEWEST := 3.15
 USE_WHEEL := $(filter 1,$(WHEEL))
@@ -201,12 +202,15 @@ etcd3-suite: build .venv/.dev .venv/oracle ## Run python-etcd3's tests on quorat
 	$(BIN)/python tools/etcd3_suite.py $(if $(REAL),--bin $(REAL),--bin $(BIN))
 
 kubernetes: build .venv/.dev $(ETCD) $(KUBERNETES) ## Run Kubernetes on both servers; the first run builds it
-	QUORATE_KUBERNETES="$(KUBERNETES)" $(PYTEST) tests/compat/kubernetes
+	QUORATE_KUBERNETES="$(dir $(KUBERNETES))" $(PYTEST) tests/compat/kubernetes
 
 ##@ Benchmark
 
 bench-kubernetes: build .venv/.dev $(ETCD) ## Compare on Kubernetes' workload: ROWS="name ..."; ARGS=--help lists the rows
 	$(MODULE) bench.kubernetes $(ROWS) $(ARGS)
+
+bench-cluster: build .venv/.dev $(ETCD) $(KUBERNETES) $(KWOK) ## Compare under 5,000 nodes and 150,000 pods: PARTS="control-plane rates"; ARGS=--help lists the options
+	$(MODULE) bench.cluster $(PARTS) $(ARGS)
 
 bench-large: build .venv/.dev $(ETCD) ## Compare operations on a database of 8 GB; ARGS=--help lists the options
 	$(MODULE) bench.large_database $(ARGS)
@@ -462,11 +466,19 @@ $(CACHE)/suites-3.7.4:
 
 # This takes about 10 minutes on two cores. Kubernetes needs a newer Go than etcd, which the go command downloads.
 $(KUBERNETES): export GOTOOLCHAIN = go1.27.3
-$(CACHE)/kubernetes-%:
-	rm -rf $@.new
+$(CACHE)/kubernetes-%/kube-scheduler:
+	rm -rf $(@D) $(@D).new
 	version=$$(go list -C tests/upstream/kubernetes-$* -m -f '{{.Version}}' k8s.io/kubernetes) && \
-	CGO_ENABLED=0 go build -C tests/upstream/kubernetes-$* -trimpath -o $@.new/ \
+	CGO_ENABLED=0 go build -C tests/upstream/kubernetes-$* -trimpath -o $(@D).new/ \
 	  -ldflags "-s -w -X k8s.io/component-base/version.gitVersion=$$version" tool
+	mv $(@D).new $(@D)
+
+# KWOK simulates kubelets. Its stages say how a node and a pod behave.
+$(CACHE)/kwok-%:
+	rm -rf $@.new
+	CGO_ENABLED=0 go build -C tests/upstream/kwok-$* -trimpath -o $@.new/ -ldflags "-s -w" tool
+	module=$$(go list -C tests/upstream/kwok-$* -m -f '{{.Dir}}' sigs.k8s.io/kwok) && \
+	cp --no-preserve=mode "$$module"/kustomize/stage/*/fast/*-*.yaml "$$module"/kustomize/stage/node/heartbeat-with-lease/*-*.yaml $@.new
 	mv $@.new $@
 
 # A virtual environment cannot be moved, so a stamp marks the finished build. It gets this checkout's interpreter.

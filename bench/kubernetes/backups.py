@@ -19,12 +19,12 @@ POLL_S = 0.05
 FAULTS = tuple(f"quorate_backup_{name}" for name in ("errors_total", "gaps_total", "problems", "verification_failed"))
 
 
-def enable(members: Sequence[Member]) -> None:
-    """Give Quorate's members one archive in a directory, before they start."""
+def enable(members: Sequence[Member], recipient: str = "") -> None:
+    """Give Quorate's members one archive in a directory, before they start. With a recipient, it is encrypted."""
     archive = Path(members[0].owned, "archive")
     archive.mkdir()
     for member in members:
-        member.env[URL] = str(archive)
+        member.env |= {URL: str(archive), "ETCD_BACKUP_RECIPIENT": recipient}
 
 
 def is_enabled(members: Sequence[Member]) -> bool:

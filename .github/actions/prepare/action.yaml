@@ -18,6 +18,7 @@ runs:
           ~/.cache/quorate/raft-of-etcd-*
           ~/.cache/quorate/suites-*
           ~/.cache/quorate/kubernetes-*
+          ~/.cache/quorate/kwok-*
         key: upstream-${{ github.job }}-${{ matrix.stage }}-${{ hashFiles('tests/upstream/*/go.sum') }}
     # An entry cannot be changed. After a change of the source, a job starts from its last entry, and saves a new one.
     - uses: actions/cache@v5

@@ -7,8 +7,10 @@
 //	"stop"      only for the workloads that run until they are stopped; they reply {} to "start"
 //
 // The steps are separate so that the driver can exclude the preparation from the servers' CPU time.
-// A wrong or missing response ends the process with status 1. Only `endure`, `flood` and `quiet` count failed requests.
+// A wrong or missing response ends the process with status 1. Only `endure`, `flood`, `quiet` and `cluster` count
+// failed requests.
 //
+// The workload `cluster` has its own commands, which cluster.go describes.
 // For `python -m bench.adverse`, a process of this program also slows down disks (disk.go) and peers (link.go).
 package main
 
@@ -30,16 +32,16 @@ type request struct {
 	Workload string `json:"workload"`
 	Endpoint string `json:"endpoint"`
 	InFlight int    `json:"in_flight"`
-	Count    int    `json:"count"`
+	Count    int    `json:"count"` // cluster: the number of namespaces
 	First    int    `json:"first"` // bulk and insert: the number of the first key
 	Keys     int    `json:"keys"`  // bulk, insert and verify: the number of distinct keys
-	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access; disk and pause: the socket
+	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access; disk and pause: the socket; cluster: the recording
 
 	WithRevision bool `json:"with_revision"` // both replies include the cluster's revision
 
 	WriteEndpoint string `json:"write_endpoint"` // event and progress: the watch is on Endpoint, and the writes go here
 
-	Rate           int    `json:"rate"`             // endure: the most requests per second, or 0 for no limit
+	Rate           int    `json:"rate"`             // endure: the most requests per second, or 0 for no limit; cluster: pods per second
 	Listen         string `json:"listen"`           // link: the address that is forwarded to Endpoint
 	DelayMs        int    `json:"delay_ms"`         // disk: of each fsync; link: in each direction; pause: its length
 	BytesPerSecond int    `json:"bytes_per_second"` // link: of each connection, or 0 for no limit
@@ -157,6 +159,8 @@ func main() {
 			probe(store.dial(r.Endpoint))
 		case "endure":
 			endure(store.session(ctx, r))
+		case "cluster":
+			serveCluster(store, r)
 		case "flood":
 			flood(store, r)
 		case "quiet":

@@ -44,13 +44,17 @@ class ControlPlane:
     Requests that carry the bearer token TOKEN have admin permissions.
     """
 
+    # This admission plugin needs default service accounts, which exist only if the controllers run.
+    disabled_admission = "ServiceAccount"
+    timeout_s = 120  # of the API server's start, and of a request
+
     def __init__(self, endpoints: str, *flags: str, controllers: bool = False) -> None:
         self.url = f"https://127.0.0.1:{free_port()}"
         self.folder = Path(tempfile.mkdtemp(prefix="quorate-kubernetes-"))
         self._endpoints = endpoints
         self._flags = flags
         self._controllers = controllers
-        self._running: list[subprocess.Popen[bytes]] = []
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> ControlPlane:
         key = rsa.generate_private_key(65537, 2048)
@@ -85,36 +89,44 @@ class ControlPlane:
             "--service-account-issuer=https://kubernetes.default.svc",
             "--service-cluster-ip-range=10.0.0.0/16",
             "--authorization-mode=RBAC",
-            # This admission plugin needs default service accounts, which exist only if the controllers run.
-            "--disable-admission-plugins=ServiceAccount",
+            f"--disable-admission-plugins={self.disabled_admission}",
             "--endpoint-reconciler-type=none",
             *self._flags,
         )
         self._wait_ready()
         if self._controllers:
-            self._run(
-                "kube-controller-manager",
-                f"--kubeconfig={self.folder}/config",
-                f"--service-account-private-key-file={self.folder}/sa.key",
-                "--use-service-account-credentials=false",
-                "--leader-elect=false",
-                "--node-startup-grace-period=24h",  # no kubelet sends heartbeats
-                "--bind-address=127.0.0.1",
-                f"--secure-port={free_port()}",
-                f"--cert-dir={self.folder}",
-            )
+            self.start_controllers()
+
+    def start_controllers(self, *flags: str) -> None:
+        """Start kube-controller-manager."""
+        self._run(
+            "kube-controller-manager",
+            f"--kubeconfig={self.folder}/config",
+            f"--service-account-private-key-file={self.folder}/sa.key",
+            "--use-service-account-credentials=false",
+            "--leader-elect=false",
+            "--node-startup-grace-period=24h",  # no kubelet sends heartbeats
+            "--bind-address=127.0.0.1",
+            f"--secure-port={free_port()}",
+            f"--cert-dir={self.folder}",
+            *flags,
+        )
 
     def restart_controllers(self) -> None:
         """Restart kube-controller-manager, while the API server keeps running."""
-        process = self._running.pop()
+        self.kill("kube-controller-manager")
+        self.start_controllers()
+
+    def kill(self, name: str) -> None:
+        """Stop a component with SIGKILL."""
+        process = self.running.pop(name)
         process.kill()
         process.wait()
-        self._run("kube-controller-manager", *process.args[1:])
 
     def stop(self, sig: int = signal.SIGTERM) -> None:
         """Stop all processes, the API server last."""
-        while self._running:
-            process = self._running.pop()
+        while self.running:
+            _, process = self.running.popitem()
             process.send_signal(sig)
             try:
                 process.wait(20)
@@ -124,17 +136,21 @@ class ControlPlane:
 
     def _run(self, name: str, *flags: str) -> None:
         with open(self.folder / f"{name}.log", "ab") as log:
-            self._running.append(subprocess.Popen([command(name), *flags], stdout=log, stderr=log))
+            self.running[name] = subprocess.Popen([*self.command(name), *flags], stdout=log, stderr=log)
+
+    def command(self, name: str) -> list[str]:
+        """Return the words that start a component."""
+        return [command(name)]
 
     def log(self, name: str = "kube-apiserver") -> str:
         """Return the log of a Kubernetes component."""
         return (self.folder / f"{name}.log").read_text(errors="replace")
 
-    def _wait_ready(self, limit_s: float = 120) -> None:
-        deadline = time.monotonic() + limit_s
+    def _wait_ready(self) -> None:
+        deadline = time.monotonic() + self.timeout_s
         request = urllib.request.Request(f"{self.url}/readyz", headers={"Authorization": f"Bearer {TOKEN}"})
         while True:
-            assert self._running[0].poll() is None, self.log()[-4000:]
+            assert self.running["kube-apiserver"].poll() is None, self.log()[-4000:]
             assert time.monotonic() < deadline, self.log()[-4000:]
             try:
                 with urllib.request.urlopen(request, timeout=5, context=unverified()):
@@ -148,7 +164,7 @@ class ControlPlane:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"{self.url}{path}", data, headers, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=60, context=unverified()) as answer:
+            with urllib.request.urlopen(request, timeout=self.timeout_s, context=unverified()) as answer:
                 found, text = answer.status, answer.read().decode()
         except urllib.error.HTTPError as error:
             found, text = error.code, error.read().decode()
