@@ -478,7 +478,8 @@ $(CACHE)/kwok-%:
 	rm -rf $@.new
 	CGO_ENABLED=0 go build -C tests/upstream/kwok-$* -trimpath -o $@.new/ -ldflags "-s -w" tool
 	module=$$(go list -C tests/upstream/kwok-$* -m -f '{{.Dir}}' sigs.k8s.io/kwok) && \
-	cp --no-preserve=mode "$$module"/kustomize/stage/*/fast/*-*.yaml "$$module"/kustomize/stage/node/heartbeat-with-lease/*-*.yaml $@.new
+	for stage in node/fast node/heartbeat-with-lease pod/fast; do \
+	  cp --no-preserve=mode "$$module"/kustomize/stage/$$stage/*-*.yaml $@.new || exit 1; done
 	mv $@.new $@
 
 # A virtual environment cannot be moved, so a stamp marks the finished build. It gets this checkout's interpreter.

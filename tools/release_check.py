@@ -76,7 +76,7 @@ def searches(seed: int = 1) -> Stages:
 
 def platforms() -> Stages:
     return {
-        "kubernetes": ["kubernetes"],
+        "kubernetes": ["kubernetes", "bench-cluster PARTS=control-plane ARGS='--nodes 200 --pods 2000'"],
         "containers": ["containers WHEEL=1"],
         "cluster": ["cluster WHEEL=1"],
         "guests": ["guests"],

@@ -10,6 +10,9 @@ time includes the backup agents. etcd has --listen-client-http-urls, and no back
                  simulated API servers. The data is that snapshot, with copies of its objects up to the full size.
                  Latencies begin at the scheduled time. Afterwards the rates rise until the server falls behind.
 
+The exit status is 1 if one of Quorate's limits or autopilot has acted, if its backup has a fault, or if it has failed a
+request while all members were running.
+
 bench/README.md has the method. Needs Linux, Go and the programs that `make bench-cluster` builds.
 """
 
@@ -18,11 +21,11 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from bench.cluster import control_plane, dataset, tables
-from bench.cluster.rates import Load
+from bench.cluster.rates import BEFORE_KILL, Load
 from bench.cluster.store import Store, running
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
@@ -65,6 +68,7 @@ class Run:
     def __init__(self, args: argparse.Namespace, testbed: Testbed) -> None:
         self.args, self.testbed = args, testbed
         self.servers = [args.server] if args.server else list(SERVERS)
+        self.faults: list[str] = []  # of Quorate
         self.about = {**describe_machine(), "python": describe_python(quorate_command())}
 
     def stores(self, part: str, snapshot: Path | None = None) -> Iterator[tuple[str, Store]]:
@@ -72,10 +76,16 @@ class Run:
             print(f"\n{SERVERS[server]}, {part}", flush=True)
             with running(self.testbed, server, self.args.data / f"{part}-{server}", snapshot) as store:
                 yield server, store
-                for remark in store.remarks():
-                    print(f"  {remark}", flush=True)
+                for warning in store.warnings():
+                    print(f"  {warning}", flush=True)
+                self.faults += store.faults()
 
-    def save(self, part: str, results: object) -> None:
+    def check(self, results: tables.Results, is_undisturbed: Callable[[str], bool]) -> None:
+        for name, figures in results.get("quorate", {}).items():
+            if figures["failed"] and is_undisturbed(name):
+                self.faults.append(f"{figures['failed']} requests failed in the row {name!r}")
+
+    def save(self, part: str, results: tables.Results) -> None:
         (self.args.data / f"{part}.json").write_text(json.dumps({"about": self.about, "results": results}, indent=1))
 
     def control_plane(self) -> None:
@@ -85,6 +95,7 @@ class Run:
             results[server] = tables.show(tables.PHASES, tables.with_total(phases))
             self.save("control-plane", results)
         tables.compare(tables.PHASE_GOALS, results)
+        self.check(results, lambda name: name not in (control_plane.LEADER_LOSS, tables.TOTAL))
 
     def rates(self) -> None:
         args, results = self.args, {}
@@ -98,6 +109,7 @@ class Run:
                     results[server] |= tables.show(tables.MULTIPLES, load.multiples(args.step_seconds))
             self.save("rates", results)
         tables.compare(tables.RATE_GOALS, results)
+        self.check(results, lambda name: name == BEFORE_KILL)
 
 
 def run(args: argparse.Namespace) -> bool:
@@ -109,7 +121,9 @@ def run(args: argparse.Namespace) -> bool:
             parts.control_plane()
         if "rates" in args.parts:
             parts.rates()
-    return True
+    for fault in parts.faults:
+        print(f"Quorate: {fault}", file=sys.stderr)
+    return not parts.faults
 
 
 if __name__ == "__main__":

@@ -22,6 +22,7 @@ AT_ONCE = 4  # Deployments that are created or rolled at the same time
 FREE_MEMORY_MIN = 0.12  # of the machine's; the later phases need some
 STALL_S = 900
 OUTAGE_S = 10
+LEADER_LOSS = "roll, and kill the leader"
 
 
 def namespace_of(number: int) -> str:
@@ -174,6 +175,6 @@ def run(store: Store, nodes: int, pods: int, minutes: float, data: Path) -> Iter
         with store.client() as client:
             client.snapshot(data / SNAPSHOT)
         yield "roll Deployments", phases.measure(phases.roll)
-        yield "roll, and kill the leader", phases.measure(lambda: phases.roll(phases.lose_leader))
+        yield LEADER_LOSS, phases.measure(lambda: phases.roll(phases.lose_leader))
         yield "delete a namespace", phases.measure(phases.delete_namespace)
         yield "restart the API server", phases.measure(phases.restart_api_server)

@@ -17,6 +17,7 @@ from tests.support.waiting import until
 
 # When each disturbance begins, as a share of the run. In 12 minutes, the compactions are Kubernetes' 5 minutes apart.
 CACHE_FILL_AT, COMPACTIONS_AT, KILL_AT, RESTART_AT = 2 / 12, (5 / 12, 10 / 12), 11 / 12, 11.25 / 12
+BEFORE_KILL = "before the kill"
 COMPACTED = "finished scheduled compaction"
 COMPACTION_TIMEOUT_S = 300
 ELECTION_S = 10  # after the kill; longer than etcd's request timeout
@@ -109,7 +110,7 @@ class Load:
         self.api_server("start", leader)
         wait_until(1)
         yield "whole run", self.costs(start)
-        windows["before the kill"] = [(start.time_s, killed_s)]
+        windows[BEFORE_KILL] = [(start.time_s, killed_s)]
         windows["backup snapshot"] = self.backup_windows(start.time_s)
         for name, each in windows.items():
             if each:

@@ -22,6 +22,7 @@ NAMESPACE = "recorded"
 REGISTRY = "/registry/"
 DEPLOYMENT_RESOURCES = ("deployments", "replicasets", "pods", "events")
 CACHED_RESOURCES = ("deployments", "replicasets", "pods", "leases", "minions")  # of those that the generator writes
+LONGEST_RESOURCE = 34  # characters. The cost of finding a key's watchers depends on the lengths of their prefixes.
 # The generator's name for the API server's reads.
 READS = {"get": "get", "updateGet": "get", "deleteGet": "get", "getCurrentResourceVersion": "revision"}
 
@@ -78,6 +79,7 @@ def record(store: Store, plane: SimulatedCluster, life: Callable[[], None], path
         revision, before = client.range("/").header.revision, other_requests(plane)
         life()
         steps = list(interleave(list(writes(client, revision)), other_requests(plane) - before))
-    idle = [f"idle-{n}" for n in range(sum(member.watchers() for member in store.members) - len(CACHED_RESOURCES))]
+    count = sum(member.watchers() for member in store.members) - len(CACHED_RESOURCES)
+    idle = [f"{n}-idle".ljust(n % LONGEST_RESOURCE, "e") for n in range(count)]
     watched = [f"{REGISTRY}{resource}/" for resource in (*CACHED_RESOURCES, *idle)]
     path.write_text(json.dumps({"namespace": NAMESPACE, "pods": REPLICAS, "steps": steps, "watched": watched}))

@@ -130,17 +130,18 @@ class Store:
         times = (record["ts"] for record in self.records() if record["msg"] == message)
         return sorted(datetime.fromisoformat(text).timestamp() for text in times)
 
-    def remarks(self) -> list[str]:
-        """Describe the limits that have acted, autopilot's actions, faults of the backup, and the logs' warnings."""
+    def faults(self) -> list[str]:
+        """Describe the limits that have acted, autopilot's actions, and faults of the backup."""
         found = [
             f"{member.name}: {line}"
             for member in self.members
             for line in ACTIONS.findall(member.get("/metrics").decode())
         ]
-        if backups.is_enabled(self.members):
-            found += backups.faults(self.members)
-        warnings = Counter(record["msg"] for record in self.records() if record["level"] not in ("debug", "info"))
-        return [*found, *(f"logged {count} times: {message}" for message, count in warnings.most_common())]
+        return found + backups.faults(self.members) if backups.is_enabled(self.members) else found
+
+    def warnings(self) -> list[str]:
+        counts = Counter(record["msg"] for record in self.records() if record["level"] not in ("debug", "info"))
+        return [f"logged {count} times: {message}" for message, count in counts.most_common()]
 
 
 def restore(member: Member, snapshot: Path) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from bench.cluster.rates import BEFORE_KILL
 from bench.kubernetes.results import SERVERS, Sample, format_number
 
 NAME_WIDTH, GOAL_WIDTH = 28, 48
+TOTAL = "total"
 
 # The heading of each metric's column.
 PHASES = {
@@ -24,10 +26,10 @@ MULTIPLES = {"rate": "requests/s", **_LATENCIES, "cores": "cores", "loop": "loop
 
 # The row and the metric of each line of a comparison.
 PHASE_GOALS = {
-    "Requests": ("total", "requests"),
-    "Failed requests": ("total", "failed"),
-    "CPU time of all members and agents, s": ("total", "cpu_s"),
-    "Anonymous memory of a member, MB": ("total", "anon_mb"),
+    "Requests": (TOTAL, "requests"),
+    "Failed requests": (TOTAL, "failed"),
+    "CPU time of all members and agents, s": (TOTAL, "cpu_s"),
+    "Anonymous memory of a member, MB": (TOTAL, "anon_mb"),
 }
 RATE_GOALS = {
     "Requests per second": ("whole run", "rate"),
@@ -39,7 +41,7 @@ RATE_GOALS = {
     **{
         f"p99 of {what} {when}, ms": (row, f"{kind}_p99_ms")
         for row, when in (
-            ("before the kill", "before the kill"),
+            (BEFORE_KILL, BEFORE_KILL),
             ("compaction", "during a compaction"),
             ("cache fill", "during a cache fill"),
         )
@@ -48,6 +50,7 @@ RATE_GOALS = {
 }
 
 Rows = Iterable[tuple[str, Sample]]
+Results = Mapping[str, Mapping[str, Sample]]  # by server and row
 
 
 def _line(name: str, width: int, cells: Iterable[str]) -> None:
@@ -76,10 +79,10 @@ def with_total(phases: Rows) -> Iterator[tuple[str, Sample]]:
     for name, figures in phases:
         samples.append(figures)
         yield name, figures
-    yield "total", {metric: (max if "_mb" in metric else sum)(each[metric] for each in samples) for metric in PHASES}
+    yield TOTAL, {metric: (max if "_mb" in metric else sum)(each[metric] for each in samples) for metric in PHASES}
 
 
-def compare(lines: Mapping[str, tuple[str, str]], results: Mapping[str, Mapping[str, Sample]]) -> None:
+def compare(lines: Mapping[str, tuple[str, str]], results: Results) -> None:
     """Print both servers' figures, and Quorate's as a share of etcd's."""
     print()
     _line("", GOAL_WIDTH, [*SERVERS.values(), "share"])
