@@ -258,7 +258,7 @@ class Network(PeerOwner):
 
     def send(self, messages: list[Message]) -> None:
         peers = self.peers
-        responses = _needed_responses(messages) if len(messages) > 1 else messages
+        responses = messages if len(messages) == 1 else None
         used: list[Peer] = []
         for message in messages:
             kind = message.type
@@ -268,8 +268,10 @@ class Network(PeerOwner):
                 if kind == MSG_SNAP:
                     self.server.raft.report_snapshot(message.to, False)
                 continue
-            if kind == MSG_APP_RESP and message not in responses:
-                continue
+            if kind == MSG_APP_RESP:
+                responses = responses or _needed_responses(messages)
+                if message not in responses:
+                    continue
             if kind == MSG_SNAP:
                 self._send_snapshot(message)
                 continue

@@ -82,6 +82,7 @@ class OsFile(File):
         self.path = path
         self._fd = fd
         self._lock_timeout_s = lock_timeout_s
+        self._has_fdatasync = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
         self._locked = 0
         self._writebacks = 0
         self._mapping: Mapping | None = None
@@ -170,7 +171,7 @@ class OsFile(File):
 
     def sync(self) -> None:
         try:
-            if hasattr(os, "fdatasync") and "F_FULLFSYNC" not in vars(fcntl):  # a failing hasattr() is slow
+            if self._has_fdatasync:
                 os.fdatasync(self._fd)
             else:
                 full_sync(self._fd)

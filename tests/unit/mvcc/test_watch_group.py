@@ -40,7 +40,7 @@ def watcher(serial: int, key: bytes, end: bytes) -> Watcher:
 
 def random_key(rng: random.Random) -> bytes:
     stem = b"a" * thresholds().watch_prefix_length if rng.random() < 0.3 else b""
-    return stem + bytes(rng.choices(b"ab\xff", k=rng.randint(1, 4)))
+    return stem + bytes(rng.choices(b"ab\x9e\xff", k=rng.randint(1, 4)))
 
 
 def random_range(rng: random.Random) -> tuple[bytes, bytes]:

@@ -11,12 +11,13 @@ the order in which the watchers were added.
 from __future__ import annotations
 
 from bisect import insort
+from typing import Final
 
 from quorate.mvcc.watch.range_tree import RangeTree
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
 from quorate.sched.thresholds import thresholds
 
-"""Longer prefixes are ranges like any other: each length costs a lookup for each key that changes."""
+_BITS: Final = 61  # a number with more bits is slow in compiled code
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -35,11 +36,28 @@ def _serial(watcher: Watcher) -> int:
 
 
 def _is_short_prefix(watcher: Watcher) -> bool:
+    """Longer prefixes are ranges like any other, because each length costs a check for each key that changes."""
     return (
         len(watcher.key) <= thresholds().watch_prefix_length
         and watcher.end != FROM_KEY
         and watcher.end == prefix_end(watcher.key)
     )
+
+
+class _Prefixes:
+    """The watched prefixes of one length.
+
+    Most prefixes end with a separator, so one byte of a key usually shows that it has none of them.
+    """
+
+    def __init__(self, length: int) -> None:
+        self.length = length
+        self.places: dict[bytes, _Place] = {}
+        self.last_bytes = 0  # a Bloom filter of the last bytes of current and former prefixes
+
+
+def _length(prefixes: _Prefixes) -> int:
+    return prefixes.length
 
 
 class WatcherGroup:
@@ -48,8 +66,8 @@ class WatcherGroup:
     def __init__(self) -> None:
         self.size = 0
         self._keys: dict[bytes, _Place] = {}
-        self._prefixes: dict[int, dict[bytes, _Place]] = {}
-        self._lengths: list[int] = []  # of _prefixes, ascending
+        self._prefixes: dict[int, _Prefixes] = {}  # by length
+        self._ascending: list[_Prefixes] = []
         self._ranges = RangeTree()
 
     def add(self, watcher: Watcher) -> None:
@@ -59,12 +77,12 @@ class WatcherGroup:
         if watcher.end == ONE_KEY:
             self._join(self._keys, key, watcher)
         elif _is_short_prefix(watcher):
-            places = self._prefixes.get(len(key))
-            if places is None:
-                places = {}
-                self._prefixes[len(key)] = places
-                insort(self._lengths, len(key))
-            self._join(places, key, watcher)
+            prefixes = self._prefixes.get(len(key))
+            if prefixes is None:
+                prefixes = self._prefixes[len(key)] = _Prefixes(len(key))
+                insort(self._ascending, prefixes, key=_length)
+            prefixes.last_bytes |= 1 << key[-1] % _BITS
+            self._join(prefixes.places, key, watcher)
         else:
             self._ranges.add(watcher)
 
@@ -75,11 +93,11 @@ class WatcherGroup:
         if watcher.end == ONE_KEY:
             self._leave(self._keys, key, watcher)
         elif _is_short_prefix(watcher):
-            places = self._prefixes[len(key)]
-            self._leave(places, key, watcher)
-            if not places:
+            prefixes = self._prefixes[len(key)]
+            self._leave(prefixes.places, key, watcher)
+            if not prefixes.places:
                 del self._prefixes[len(key)]
-                self._lengths.remove(len(key))
+                self._ascending.remove(prefixes)
         else:
             self._ranges.remove(watcher)
 
@@ -89,12 +107,15 @@ class WatcherGroup:
         place = self._keys.get(key)
         if place is not None:
             found.extend(place.values())
-        for length in self._lengths:
+        for prefixes in self._ascending:
+            length = prefixes.length
             if length > len(key):
                 break
-            place = self._prefixes[length].get(key[:length])
-            if place is not None:
-                found.extend(place.values())
+            if prefixes.last_bytes >> key[length - 1] % _BITS & 1:
+                place = prefixes.places.get(key[:length])
+                if place is not None:
+                    for watcher in place.values():  # compiled, this is faster than `extend` for a few
+                        found.append(watcher)
         self._ranges.match(key, found)
         return found
 
@@ -103,8 +124,8 @@ class WatcherGroup:
         found: list[Watcher] = []
         for place in self._keys.values():
             found.extend(place.values())
-        for places in self._prefixes.values():
-            for place in places.values():
+        for prefixes in self._ascending:
+            for place in prefixes.places.values():
                 found.extend(place.values())
         self._ranges.members(found)
         found.sort(key=_serial)
