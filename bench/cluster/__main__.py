@@ -8,10 +8,11 @@ time includes the backup agents. etcd has --listen-client-http-urls, and no back
                  requests of a Deployment's life.
   rates          etcd's Go client sends the requests of the largest cluster on a fixed schedule, through three
                  simulated API servers. The data is that snapshot, with copies of its objects up to the full size.
-                 Latencies begin at the scheduled time. Afterwards the rates rise until the server falls behind.
+                 Latencies are in milliseconds from the scheduled time; "timer" is the generator's own delay.
+                 Afterwards the rates rise until the server falls behind.
 
 The exit status is 1 if one of Quorate's limits or autopilot has acted, if its backup has a fault, or if it has failed a
-request while all members were running.
+request that the killed leader cannot explain.
 
 bench/README.md has the method. Needs Linux, Go and the programs that `make bench-cluster` builds.
 """
@@ -21,11 +22,11 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from bench.cluster import control_plane, dataset, tables
-from bench.cluster.rates import BEFORE_KILL, Load
+from bench.cluster.rates import BACKUP, WHOLE_RUN, Load
 from bench.cluster.store import Store, running
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
@@ -33,7 +34,7 @@ from bench.kubernetes.results import SERVERS, describe_machine, describe_python
 from tests.support.oracle import ROOT, quorate_command
 
 PARTS = ("control-plane", "rates")
-NODES, PODS, PODS_PER_S = 5_000, 150_000, 50
+NODES, PODS, PODS_PER_S, MINUTES = 5_000, 150_000, 50, 12
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -50,15 +51,20 @@ def parse_arguments() -> argparse.Namespace:
     add("--pods", type=positive, default=10_000, metavar="N", help="(default: %(default)s)")
     add("--add-minutes", type=factor, default=80, metavar="N", help="add no pods after this time (default: 80)")
     add = parser.add_argument_group("rates").add_argument
-    add("--minutes", type=factor, default=12, metavar="N", help="length of the run at the real rates (default: 12)")
-    add("--scale", type=factor, default=1, help="multiplies the nodes, the pods, and so the rates")
+    add("--minutes", type=factor, default=MINUTES, metavar="N", help="time at the real rates (default: %(default)s)")
+    add("--scale", type=factor, default=1, help="multiplies the nodes, the pods, and so the rates (default: 1)")
     add("--step-seconds", type=float, default=30, metavar="N", help="length of each higher rate, or 0 (default: 30)")
     args = parser.parse_intermixed_args()
     if unknown := set(args.parts) - set(PARTS):
         parser.error(f"unknown part {unknown.pop()}; the parts are {' and '.join(PARTS)}")
     args.parts, args.data = args.parts or PARTS, args.data.resolve()
-    if "control-plane" not in args.parts and not (args.data / dataset.SNAPSHOT).exists():
-        parser.error(f"{args.data} has no snapshot; run the part control-plane first")
+    for name in () if "control-plane" in args.parts else (dataset.SNAPSHOT, dataset.RECORDING):
+        if not (args.data / name).exists():
+            parser.error(f"{args.data} has no {name}; run the part control-plane first")
+    try:
+        args.data.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        parser.error(f"cannot create the directory {args.data}: {error.strerror}")
     return args
 
 
@@ -78,12 +84,10 @@ class Run:
                 yield server, store
                 for warning in store.warnings():
                     print(f"  {warning}", flush=True)
-                self.faults += store.faults()
 
-    def check(self, results: tables.Results, is_undisturbed: Callable[[str], bool]) -> None:
-        for name, figures in results.get("quorate", {}).items():
-            if figures["failed"] and is_undisturbed(name):
-                self.faults.append(f"{figures['failed']} requests failed in the row {name!r}")
+    def check(self, server: str, store: Store, failed: int) -> None:
+        if server == "quorate":
+            self.faults += store.faults() + [f"{failed} requests failed"] * bool(failed)
 
     def save(self, part: str, results: tables.Results) -> None:
         (self.args.data / f"{part}.json").write_text(json.dumps({"about": self.about, "results": results}, indent=1))
@@ -92,10 +96,10 @@ class Run:
         args, results = self.args, {}
         for server, store in self.stores("control-plane"):
             phases = control_plane.run(store, args.nodes, args.pods, args.add_minutes, args.data)
-            results[server] = tables.show(tables.PHASES, tables.with_total(phases))
+            rows = results[server] = tables.show(tables.PHASES, tables.with_total(phases))
+            self.check(server, store, rows[tables.TOTAL]["failed"] - rows[control_plane.LEADER_LOSS]["failed"])
             self.save("control-plane", results)
         tables.compare(tables.PHASE_GOALS, results)
-        self.check(results, lambda name: name not in (control_plane.LEADER_LOSS, tables.TOTAL))
 
     def rates(self) -> None:
         args, results = self.args, {}
@@ -104,16 +108,17 @@ class Run:
         for server, store in self.stores("rates", dataset.prepare(self.testbed, args.data, nodes, namespaces)):
             with self.testbed.generator() as generator:
                 load = Load(store, generator, args.data / dataset.RECORDING, pod_rate, namespaces)
-                results[server] = tables.show(tables.WINDOWS, load.real_rates(args.minutes * 60))
+                rows = results[server] = tables.show(tables.WINDOWS, load.real_rates(args.minutes * 60))
+                self.check(server, store, rows[WHOLE_RUN]["failed"])
+                if server == "quorate" and BACKUP not in rows and args.minutes >= MINUTES and args.scale >= 1:
+                    self.faults.append("no backup snapshot was verified during the run; raise --minutes")
                 if args.step_seconds > 0:
                     results[server] |= tables.show(tables.MULTIPLES, load.multiples(args.step_seconds))
             self.save("rates", results)
         tables.compare(tables.RATE_GOALS, results)
-        self.check(results, lambda name: name == BEFORE_KILL)
 
 
 def run(args: argparse.Namespace) -> bool:
-    args.data.mkdir(parents=True, exist_ok=True)
     with workspace() as folder:
         parts = Run(args, Testbed(folder, (1, 1), 1))
         print("Running on {cores} cores of {cpu}. Quorate runs on {python}.".format_map(parts.about))

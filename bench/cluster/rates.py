@@ -17,9 +17,10 @@ from tests.support.waiting import until
 
 # When each disturbance begins, as a share of the run. In 12 minutes, the compactions are Kubernetes' 5 minutes apart.
 CACHE_FILL_AT, COMPACTIONS_AT, KILL_AT, RESTART_AT = 2 / 12, (5 / 12, 10 / 12), 11 / 12, 11.25 / 12
-BEFORE_KILL = "before the kill"
+WHOLE_RUN, BEFORE_KILL, BACKUP = "whole run", "before the kill", "backup snapshot"
 COMPACTED = "finished scheduled compaction"
 COMPACTION_TIMEOUT_S = 300
+IN_FLIGHT_S = 1  # a request that began this long before the kill may suffer from it
 ELECTION_S = 10  # after the kill; longer than etcd's request timeout
 LOOP_WINDOW_S = 10
 FACTORS = (2, 3, 4, 5, 6, 8, 10, 12, 16, 24, 32)
@@ -78,6 +79,7 @@ class Load:
             "seconds": seconds,
             "cores": (usage[-1].cpu_s - start.cpu_s) / seconds,
             "anon_mb": max(each.anon_mb for each in usage),
+            "anon_with_agent_mb": max(each.anon_with_agent_mb for each in usage),
             **self.do("report", windows=[(start.time_s, usage[-1].time_s)]),
         }
         figures["rate"] = figures["requests"] / seconds
@@ -102,16 +104,16 @@ class Load:
             windows["compaction"].append(self.compact())
         wait_until(KILL_AT)
         leader = self.store.leader()
-        killed_s, _ = self.api_server("stop", leader)
+        killed_s = self.api_server("stop", leader)[0] - IN_FLIGHT_S
         self.store.kill(leader)
         windows["killed leader"] = [(killed_s, killed_s + ELECTION_S)]
         wait_until(RESTART_AT)
         self.store.restart(leader)
         self.api_server("start", leader)
         wait_until(1)
-        yield "whole run", self.costs(start)
+        yield WHOLE_RUN, self.costs(start)
         windows[BEFORE_KILL] = [(start.time_s, killed_s)]
-        windows["backup snapshot"] = self.backup_windows(start.time_s)
+        windows[BACKUP] = self.backup_windows(start.time_s)
         for name, each in windows.items():
             if each:
                 yield name, {"seconds": sum(end - begin for begin, end in each), **self.do("report", windows=each)}

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import re
 import shutil
+import signal
 import subprocess
+import sys
 import threading
 import time
 from collections import Counter
@@ -22,9 +25,9 @@ from bench.kubernetes.processes import (
     FLAGS,
     BenchmarkError,
     Testbed,
+    children_of,
     is_leader,
     main_thread_seconds,
-    memory_of,
     pid_of,
     start_all,
     tree_cpu_seconds,
@@ -50,6 +53,15 @@ class Usage(NamedTuple):
     cpu_s: float  # of all members, with their agents and test restores
     loops_s: list[float]  # of each member's main thread
     anon_mb: float  # of the largest member
+    anon_with_agent_mb: float  # of the member that is largest with its agent and test restore
+
+
+def anonymous_mb(pid: int, with_children: bool) -> float:
+    """Return a process's anonymous memory, or 0 if it has exited."""
+    with contextlib.suppress(OSError):
+        kib = sum(map(int, re.findall(r"^RssAnon:\s*(\d+)", Path(f"/proc/{pid}/status").read_text(), re.M)))
+        return kib * 1024 / 1e6 + sum(anonymous_mb(child, True) for child in children_of(pid) if with_children)
+    return 0
 
 
 class Store:
@@ -59,6 +71,7 @@ class Store:
         self.testbed = testbed
         self.members = members
         self.history: list[Usage] = []
+        self._earlier_faults: list[str] = []  # a restart resets a member's counters
         self._killed_cpu_s = 0.0
         self._killed_loops_s = dict.fromkeys(members, 0.0)
         self._lock = threading.Lock()
@@ -77,16 +90,19 @@ class Store:
                 seconds + (main_thread_seconds(member) if member.process else 0)
                 for member, seconds in self._killed_loops_s.items()
             ]
-            anon_mb = max(memory_of(member)["anon_mb"] for member in running)
-            self.history.append(Usage(time.time(), cpu_s, loops_s, anon_mb))
+            sizes_mb = (max(anonymous_mb(pid_of(member), each) for member in running) for each in (False, True))
+            self.history.append(Usage(time.time(), cpu_s, loops_s, *sizes_mb))
             return self.history[-1]
 
     @contextlib.contextmanager
     def sampled(self) -> Iterator[None]:
         def sample() -> None:
-            with contextlib.suppress(BenchmarkError):  # a member has exited, which the next `usage` reports
+            try:
                 while not done.wait(SAMPLE_INTERVAL_S):
                     self.usage()
+            except BenchmarkError as error:  # a member has exited, and its clients might wait for it forever
+                print(error, file=sys.stderr)
+                os.kill(os.getpid(), signal.SIGINT)
 
         done, thread = threading.Event(), threading.Thread(target=sample)
         thread.start()
@@ -106,6 +122,7 @@ class Store:
 
     def kill(self, member: Member) -> None:
         """Kill a member and its agent, as the loss of their machine would."""
+        self._earlier_faults = self.faults()
         with self._lock:
             children = psutil.Process(pid_of(member)).children(recursive=True)
             self._killed_cpu_s += tree_cpu_seconds(pid_of(member))
@@ -137,7 +154,10 @@ class Store:
             for member in self.members
             for line in ACTIONS.findall(member.get("/metrics").decode())
         ]
-        return found + backups.faults(self.members) if backups.is_enabled(self.members) else found
+        if backups.is_enabled(self.members):
+            until(lambda: any(each.metric("quorate_backup_active") for each in self.members), why="no agent is active")
+            found += backups.faults(self.members)
+        return list(dict.fromkeys(self._earlier_faults + found))
 
     def warnings(self) -> list[str]:
         counts = Counter(record["msg"] for record in self.records() if record["level"] not in ("debug", "info"))
@@ -151,7 +171,8 @@ def restore(member: Member, snapshot: Path) -> None:
         [*command, f"--initial-advertise-peer-urls={member.peer_url}"], capture_output=True, check=False
     )
     if done.returncode:
-        raise BenchmarkError(f"failed to restore {snapshot}: {done.stderr.decode()[-1000:]}")
+        cause = done.stderr.decode().strip().rpartition("\n")[2]
+        raise BenchmarkError(f"failed to restore {snapshot}; run the part control-plane again. {cause}")
 
 
 @contextlib.contextmanager

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from bench.cluster.rates import BEFORE_KILL
+from bench.cluster.rates import BACKUP, BEFORE_KILL, WHOLE_RUN
 from bench.kubernetes.results import SERVERS, Sample, format_number
 
 NAME_WIDTH, GOAL_WIDTH = 28, 48
@@ -20,8 +20,14 @@ PHASES = {
     "anon_mb": "anon MB",
     "database_mb": "database MB",
 }
-_LATENCIES = {"write_p50_ms": "write p50", "write_p99_ms": "write p99", "event_p99_ms": "event p99", "failed": "failed"}
-WINDOWS = {"seconds": "seconds", **_LATENCIES, "write_max_ms": "write max", "late_p99_ms": "timer p99"}
+_LATENCIES = {"failed": "failed", "write_p50_ms": "write p50", "write_p99_ms": "write p99", "event_p99_ms": "event p99"}
+WINDOWS = {
+    "seconds": "seconds",
+    "requests": "requests",
+    **_LATENCIES,
+    "write_max_ms": "write max",
+    "late_p99_ms": "timer p99",
+}
 MULTIPLES = {"rate": "requests/s", **_LATENCIES, "cores": "cores", "loop": "loop", "machine": "machine"}
 
 # The row and the metric of each line of a comparison.
@@ -32,20 +38,22 @@ PHASE_GOALS = {
     "Anonymous memory of a member, MB": (TOTAL, "anon_mb"),
 }
 RATE_GOALS = {
-    "Requests per second": ("whole run", "rate"),
-    "Failed requests": ("whole run", "failed"),
-    "CPU of all members and agents, cores": ("whole run", "cores"),
-    "Anonymous memory of a member, MB": ("whole run", "anon_mb"),
-    "Busiest event loop, cores": ("whole run", "loop"),
-    "Busiest event loop in 10 s, cores": ("whole run", "loop_peak"),
+    "Requests per second": (WHOLE_RUN, "rate"),
+    "Failed requests": (WHOLE_RUN, "failed"),
+    "CPU of all members and agents, cores": (WHOLE_RUN, "cores"),
+    "Anonymous memory of a member, MB": (WHOLE_RUN, "anon_mb"),
+    "The same with its agent and test restore, MB": (WHOLE_RUN, "anon_with_agent_mb"),
+    "Busiest event loop, cores": (WHOLE_RUN, "loop"),
+    "Busiest event loop in 10 s, cores": (WHOLE_RUN, "loop_peak"),
     **{
         f"p99 of {what} {when}, ms": (row, f"{kind}_p99_ms")
         for row, when in (
             (BEFORE_KILL, BEFORE_KILL),
             ("compaction", "during a compaction"),
             ("cache fill", "during a cache fill"),
+            (BACKUP, "during a backup"),
         )
-        for kind, what in (("write", "a write"), ("event", "its event"))
+        for kind, what in (("write", "a write"), ("event", "an event"))
     },
 }
 

@@ -67,7 +67,7 @@ func startAPIServer(s *store, endpoint string, prefixes []string) *apiServer {
 	return a
 }
 
-// fill streams all objects, and then starts the watch.
+// fill streams all objects, and then starts the watch. It returns when that has caught up.
 func (c *cache) fill(ctx context.Context, client *clientv3.Client) {
 	chunks, err := client.GetStream(ctx, c.prefix, clientv3.WithPrefix())
 	failOn(err, "list "+c.prefix)
@@ -87,6 +87,12 @@ func (c *cache) fill(ctx context.Context, client *clientv3.Client) {
 		clientv3.WithPrefix(), clientv3.WithRev(c.after+1), clientv3.WithProgressNotify())
 	c.opened = time.Now()
 	go c.follow(ctx, responses)
+	current, err := client.Get(ctx, c.prefix)
+	failOn(err, "get the revision")
+	for c.newest.Load() < current.Header.Revision {
+		failOn(c.refresh(ctx, client), "wait for the watch on "+c.prefix)
+		time.Sleep(progressInterval)
+	}
 }
 
 func (c *cache) follow(ctx context.Context, responses clientv3.WatchChan) {

@@ -98,6 +98,7 @@ func serveCluster(s *store, r request) {
 		}
 		c.servers[member].Store(server)
 	}
+	addHistory(s.dial(endpoints[0]))
 	for member := range endpoints {
 		start(member)
 	}
@@ -133,6 +134,27 @@ func serveCluster(s *store, r request) {
 		}
 		reply(result)
 	}
+}
+
+// addHistory overwrites two of three pods, which are about as many bytes as the load writes between two compactions.
+func addHistory(client *clientv3.Client) {
+	defer client.Close()
+	chunks, err := client.GetStream(context.Background(), podPrefix, clientv3.WithPrefix())
+	failOn(err, "list the pods")
+	var puts sync.WaitGroup
+	inFlight := make(chan struct{}, 32)
+	for chunk := range chunks {
+		failOn(chunk.Err(), "list the pods")
+		for _, kv := range chunk.Kvs[len(chunk.Kvs)/3:] {
+			inFlight <- struct{}{}
+			puts.Go(func() {
+				_, err := client.Put(context.Background(), string(kv.Key), string(kv.Value))
+				failOn(err, "overwrite a pod")
+				<-inFlight
+			})
+		}
+	}
+	puts.Wait()
 }
 
 // rewrites updates each object of a prefix once in an interval, in random order.

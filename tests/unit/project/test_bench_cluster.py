@@ -20,7 +20,7 @@ def test_reads_and_conflicts_are_spread_over_the_writes_of_their_resource():
 
 
 def test_busiest_loop_is_found_in_any_window_and_on_any_member():
-    usage = [Usage(second, 0, [second * 0.2, min(max(second - 30, 0), 10) * 0.9], 0) for second in range(101)]
+    usage = [Usage(second, 0, [second * 0.2, min(max(second - 30, 0), 10) * 0.9], 0, 0) for second in range(101)]
     assert busiest_loop(usage, 10) == pytest.approx(0.9)
     assert busiest_loop(usage, 100) == pytest.approx(0.2)
 
