@@ -1,4 +1,4 @@
-"""Write the headline figures of bench/results.md into the home page's chart, the README and the performance page."""
+"""Write the headline figures of bench/results.md into the home page's chart, the README and the manual."""
 
 import re
 import textwrap
@@ -10,10 +10,9 @@ from generated import update
 from bench.kubernetes.plot import STYLE
 
 ROOT = Path(__file__).resolve().parent.parent
-FOLLOWER_UPDATES = "3 members via follower, update, 64 in flight"
 LABELS = {
     "3 members, update, 64 in flight": "Updates, 64 in flight",
-    FOLLOWER_UPDATES: "Updates via a follower, 64 in flight",
+    "3 members via follower, update, 64 in flight": "Updates via a follower, 64 in flight",
     "3 members, mixed, 64 in flight": "Mixed requests, 64 in flight",
     "3 members via follower, mixed, 64 in flight": "Mixed requests via a follower, 64 in flight",
     "3 members, update, 1 in flight": "Updates, one in flight",
@@ -21,7 +20,12 @@ LABELS = {
 }
 CHART_ROWS = ("3 members, update, 64 in flight", "3 members, mixed, 64 in flight", "3 members, get, 1 in flight")
 LEADER_CHANGES = ("Rolling restart with SIGTERM", "The leader is killed", "The leader hangs")
-NODES, HEARTBEAT_S = 5_000, 10  # Kubernetes' supported maximum, and the kubelet's default
+CPU, MEMORY = "CPU of all members and agents, cores", "Anonymous memory of a member, MB"
+WRITES = "p99 of a write before the kill, ms"
+SIZING_ROWS = (
+    *(CPU, "Busiest event loop, cores", MEMORY, WRITES),
+    *(f"p99 of a write during a {work}, ms" for work in ("compaction", "backup")),
+)
 TEXT_WIDTH = 120
 WIDTH, LEFT, LONGEST_BAR, TOP, ROW_HEIGHT = 440, 76, 300, 76, 66  # narrow enough for a phone
 
@@ -59,18 +63,31 @@ def cores(table: str) -> int:
     return int(count)
 
 
-def headline(table: str, requests: str) -> list[str]:
-    many, one = (factors(table, (row for row in LABELS if f", {count} in flight" in row)) for count in (64, 1))
+def headline(table: str) -> list[str]:
+    cpu, memory = (float(quorate) / float(etcd) for quorate, etcd in (cells(table, row) for row in (CPU, MEMORY)))
+    quorate_ms, etcd_ms = cells(table, WRITES)
     return textwrap.wrap(
-        f"On {requests}, Quorate has {many} times the throughput of a tuned etcd 3.7.4 with 64 "
-        f"concurrent requests, and {one} times with one request at a time. Three members and their clients share "
-        f"{cores(table)} cores, and backups are off.",
+        "At the request rates of Kubernetes' largest supported cluster, with 5,000 nodes and 150,000 pods, Quorate "
+        f"with backups needs {cpu:.0%} of the CPU time and {memory:.0%} of the anonymous memory of a tuned etcd 3.7.4 "
+        f"without backups. The p99 of a write is {quorate_ms} ms, and etcd's is {etcd_ms} ms.",
         TEXT_WIDTH,
     )
 
 
+def sizing(table: str) -> Iterator[str]:
+    yield from ("| At 5,000 nodes and 150,000 pods | Quorate, with backups | etcd, without |", "|---|--:|--:|")
+    for row in SIZING_ROWS:
+        yield f"| {row.replace(' before the kill', '')} | {' | '.join(cells(table, row))} |"
+
+
 def throughput(table: str) -> Iterator[str]:
-    yield from headline(table, "the Kubernetes requests below")
+    many, one = (factors(table, (row for row in LABELS if f", {count} in flight" in row)) for count in (64, 1))
+    yield from textwrap.wrap(
+        f"On the Kubernetes requests below, Quorate has {many} times the throughput of a tuned etcd 3.7.4 with 64 "
+        f"concurrent requests, and {one} times with one request at a time. Three members and their clients share "
+        f"{cores(table)} cores, and backups are off.",
+        TEXT_WIDTH,
+    )
     yield from ("", "| Requests per second | Quorate | etcd | p99 ms, Quorate / etcd |", "|---|--:|--:|--:|")
     for row, label in LABELS.items():
         quorate, etcd = rates(table, row)
@@ -82,15 +99,6 @@ def backups(table: str) -> list[str]:
     return textwrap.wrap(
         f"With continuous backup, updates via a follower reach {many} times the throughput of an etcd without backups "
         f"with 64 in flight, and {one} times with one.",
-        TEXT_WIDTH,
-    )
-
-
-def heartbeats(table: str) -> list[str]:
-    needed, measured = NODES // HEARTBEAT_S, rates(table, FOLLOWER_UPDATES)[0]
-    return textwrap.wrap(
-        f"By calculation, Kubernetes' maximum of {NODES:,} nodes sends {needed} heartbeats per second, one per node "
-        f"every {HEARTBEAT_S} s. That is {needed / measured:.0%} of the measured rate of updates via a follower.",
         TEXT_WIDTH,
     )
 
@@ -133,14 +141,15 @@ def filled(path: Path, sections: dict[str, list[str]]) -> str:
 
 def main() -> None:
     results = (ROOT / "bench/results.md").read_text(encoding="utf-8")
-    plain, with_backups = (split(results, name)[1] for name in ("kubernetes", "kubernetes-backups"))
+    plain, with_backups, cluster = (split(results, name)[1] for name in ("kubernetes", "kubernetes-backups", "cluster"))
     shared = {"leader-changes": list(leader_changes(results))}
-    details = {"throughput": list(throughput(plain)), "backups": backups(with_backups), "heartbeats": heartbeats(plain)}
-    readme, page = ROOT / "README.md", ROOT / "docs/concepts/performance.md"
+    details = {"throughput": list(throughput(plain)), "backups": backups(with_backups)}
+    readme, page, guide = ROOT / "README.md", ROOT / "docs/concepts/performance.md", ROOT / "docs/deploy/sizing.md"
     update(
         {
             ROOT / "docs/pictures/throughput.svg": "\n".join(chart(plain)),
-            readme: filled(readme, {**shared, "headline": headline(plain, "Kubernetes' requests")}),
+            readme: filled(readme, {**shared, "headline": headline(cluster)}),
+            guide: filled(guide, {"cluster": list(sizing(cluster))}),
             page: filled(page, {**shared, **details}),
         }
     )

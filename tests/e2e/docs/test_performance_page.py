@@ -32,7 +32,7 @@ def test_report_replaces_only_the_main_table_and_names_the_cpu_and_the_interpret
 
 
 def test_headline_figures_follow_new_measurements(tmp_path: Path) -> None:
-    outputs = ("README.md", "docs/concepts/performance.md", "docs/pictures/throughput.svg")
+    outputs = ("README.md", "docs/concepts/performance.md", "docs/deploy/sizing.md", "docs/pictures/throughput.svg")
     for name in (*outputs, "bench/results.md", "tools/gen_chart.py", "tools/generated.py"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
@@ -44,14 +44,17 @@ def test_headline_figures_follow_new_measurements(tmp_path: Path) -> None:
             samples = {"quorate": [{"rate": rate if "64" in title else 500}], "upstream": [{"rate": 1000}]}
             results.rows[title] = Row(title, "load", title, samples)
         update_page(tables, results)
+    tables.write_text(
+        re.sub(r"(\| CPU of all members and agents, cores) .*", r"\1 | 0.50 | 4.00 |", tables.read_text())
+    )
 
     done = run(sys.executable, str(tmp_path / "tools/gen_chart.py"), env={"PYTHONPATH": "src:."}, cwd=ROOT)
     assert done.returncode == 0, done.stderr
-    readme, page, chart = ((tmp_path / name).read_text().replace("\n", " ") for name in outputs)
+    readme, page, sizing, chart = ((tmp_path / name).read_text().replace("\n", " ") for name in outputs)
     for text in ("has 7.0 times", "and 0.5 times", "share 8 cores"):
-        assert text in readme
         assert text in page
     assert "| Updates, 64 in flight | 7,000 | 1,000 |" in page
     assert "reach 4.0 times" in page
-    assert "is 7% of the measured rate" in page
+    assert "needs 12% of the CPU time" in readme
+    assert "cores | 0.50 | 4.00 |" in sizing
     assert ">7,000<" in chart
