@@ -56,13 +56,13 @@ from tests.support.oracle import has_upstream, quorate_command
 
 def positive(text: str) -> int:
     if int(text) < 1:
-        raise argparse.ArgumentTypeError("must be greater than 0")
+        raise argparse.ArgumentTypeError(f"invalid value {text!r}: it must be greater than 0")
     return int(text)
 
 
 def factor(text: str) -> float:
     if not 0 < float(text) < math.inf:
-        raise argparse.ArgumentTypeError("must be a finite number greater than 0")
+        raise argparse.ArgumentTypeError(f"invalid value {text!r}: it must be finite, and greater than 0")
     return float(text)
 
 
