@@ -1,4 +1,4 @@
-"""Write the generated sections of docs/reference/monitoring.md, and copy doctor's procedures into the other pages.
+"""Write the metrics, alerts and runbooks into their reference pages, and copy doctor's procedures into the guides.
 
 Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of a page is edited by hand, and so is
 the sample output of a procedure: a `text` block directly after a step's commands.
@@ -27,7 +27,7 @@ from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402
 from quorate.runtime.audit import sink as audit  # noqa: E402
 
-PAGE = ROOT / "docs/reference/monitoring.md"
+REFERENCE = ROOT / "docs/reference"
 ALERTS = ROOT / "deploy" / "prometheus" / "etcd-alerts.yaml"
 WIDTH = 120
 PROCEDURES = {each.title: each for runbook in RUNBOOKS.values() for each in runbook.procedures}
@@ -54,9 +54,9 @@ def link(title: str) -> str:
     return f"[{title}](../{path.parent.name}/{path.name}#{anchor})"
 
 
-def paragraph(text: str, head: str = "") -> str:
-    """Wrap text, and turn its references to runbooks and procedures into links."""
-    text = re.sub(r"`quorate doctor --explain ([a-z-]+)`", r"[`\1`](#\1)", text)
+def paragraph(text: str, head: str = "", runbooks: str = "") -> str:
+    """Wrap text, and turn its references to procedures, and to the runbooks on the page `runbooks`, into links."""
+    text = re.sub(r"`quorate doctor --explain ([a-z-]+)`", rf"[`\1`]({runbooks}#\1)", text)
     for title in PROCEDURES:
         text = text.replace(f'"{title}"', link(title))
     return wrap(text, WIDTH, head)
@@ -87,7 +87,8 @@ def alerts() -> list[str]:
         for rule in group["rules"]:
             notes = rule["annotations"]
             facts = f"Severity: {rule['labels']['severity']}. Fires after {rule['for']}."
-            parts += [f"### {rule['alert']}", paragraph(f"{notes['summary']} {facts}"), paragraph(notes["runbook"])]
+            parts += [f"## {rule['alert']}", paragraph(f"{notes['summary']} {facts}")]
+            parts.append(paragraph(notes["runbook"], runbooks="runbooks.md"))
     return parts
 
 
@@ -107,7 +108,8 @@ def procedures() -> list[str]:
 
 def pages() -> dict[Path, str]:
     """Return the up-to-date text of every page that has a generated section."""
-    sections = [(PAGE, section.__name__, section()) for section in (metrics, alerts, checks, procedures)]
+    places = {metrics: "metrics.md", alerts: "alerts.md", checks: "runbooks.md", procedures: "runbooks.md"}
+    sections = [(REFERENCE / page, section.__name__, section()) for section, page in places.items()]
     for title, procedure in PROCEDURES.items():
         path, _ = location(title)
         sections.append((path, marker_name(title), [numbered(procedure.steps, path.read_text())]))

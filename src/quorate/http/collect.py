@@ -142,7 +142,7 @@ FAMILIES = {
     ),
     "quorate_volume_size_bytes": ("gauge", "The total size of that volume."),
 }
-"""etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/reference/monitoring.md."""
+"""etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/reference/metrics.md."""
 
 STREAM_NAMES = {b"/etcdserverpb.Watch/Watch": "watch", b"/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 

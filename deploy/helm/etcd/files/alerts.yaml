@@ -1,6 +1,6 @@
 # Alert rules for a cluster of Quorate or upstream etcd members. The rules assume one Prometheus job per cluster, with
 # "etcd" in its name. Change the job selector if yours differs. Alerts that etcd's mixin also has keep its names.
-# After a change, run tools/gen_monitoring_doc.py, which copies the rules and runbooks to docs/reference/monitoring.md.
+# After a change, run tools/gen_monitoring_doc.py, which copies the rules and runbooks to docs/reference/alerts.md.
 # Each alert needs cases in tests/e2e/deploy/alert_cases.yaml.
 groups:
   - name: etcd

@@ -1,4 +1,4 @@
-"""The runbook of each check, for `quorate doctor --explain CHECK` and docs/reference/monitoring.md.
+"""The runbook of each check, for `quorate doctor --explain CHECK` and docs/reference/runbooks.md.
 
 A runbook is self-contained, because docs/ is not installed. Shell completion imports this package for the keys of
 `RUNBOOKS`, so it must not import anything heavy.
