@@ -19,7 +19,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      image: localhost/quorate/etcd:3.7.4-quorate.0.5.0
+      image: localhost/quorate/etcd:3.7.4-quorate.0.6.0
       imagePullPolicy: IfNotPresent
       securityContext:
         allowPrivilegeEscalation: false

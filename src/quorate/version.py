@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-VERSION: Final = "0.5.0"
+VERSION: Final = "0.6.0"
 ETCD_VERSION: Final = "3.7.4"
 IMAGE_TAG: Final = f"{ETCD_VERSION}-quorate.{VERSION}"  # kubeadm reads the tag as a version of etcd
