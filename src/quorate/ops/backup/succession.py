@@ -8,6 +8,8 @@ An empty member restores only the history that was written last. It waits for a 
     1. has no snapshot, or is not from the member's address although another one is     see `at_address`
     2. overlapped with another one from that address, until less than a day before      see `contenders`
     3. ends with the refusal of its own cluster, which may have been rolled back        see `_rollback`
+
+A member that moves between two addresses more than once looks like two clusters that take turns, so 2 applies to it.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ A writer follows one cluster. Two writers are *linked* at a revision if their cl
 
 A segment descends from a snapshot if links at the snapshot's revision or later lead from its writer to the snapshot's.
 An earlier link does not count, because two copies of a cluster can continue the same writer.
+
+A link by name rests on 32 bits of one revision's hash, and a restore does not check that the versions of keys continue
+each other. So it can mix a copy with its original if the segments in which they differ are lost.
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@ mixture and keep its clusters apart. Which changes a restore applies to a snapsh
 
 Several lineages are no fault: an archive may have been emptied, and its old objects copied back. A history is mixed
 only if two lineages contradict each other (see `find_mixture`).
+
+No contradiction shows if all objects of one cluster are at or above the other's last revision, or if a rollback has the
+same history ID, no higher Raft term and only objects below the original's. The lower lineage then counts as the past of
+the higher one. With a wrong clock, two lineages of one cluster can look like a mixture.
 """
 
 from __future__ import annotations
