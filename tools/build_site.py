@@ -25,6 +25,8 @@ FENCE = re.compile(r" *(`{3,})")
 LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
 LINK = re.compile(r'(\]\(|src(?:set)?=")(?!\w+:)([^\s)"#]+)')
 CODE_SPAN = re.compile(r"`[^`]+`")
+HTML_TABLE = re.compile(r"<table>.*?</table>", re.DOTALL)
+TAG_OR_FLAG = re.compile(r"<[^>]*>|(?<![\w-])(--?[a-z][\w-]*)")
 
 
 def navigation(index: str) -> dict[str, dict[str, str]]:
@@ -120,6 +122,15 @@ def load_in_diagram_pages(script: Path, folder: Path) -> None:
             page.write_text(f'{text}\n<script src="{os.path.relpath(script, page.parent)}"></script>\n')
 
 
+def with_unbroken_flags(html: str) -> str:
+    """Mark the flags in a page's tables for style.css, because browsers break a line after any hyphen."""
+
+    def marked(found: re.Match[str]) -> str:
+        return f'<span class="flag">{found[1]}</span>' if found[1] else found[0]
+
+    return HTML_TABLE.sub(lambda table: TAG_OR_FLAG.sub(marked, table[0]), html)
+
+
 def main() -> int:
     work, site, index = ROOT / "build/site-source", ROOT / "build/site", ROOT / "docs/README.md"
     for folder in (work, site):
@@ -142,6 +153,8 @@ def main() -> int:
         [sys.executable, "-m", "zensical", "build", "--strict"], cwd=work, check=False
     ).returncode:
         return status
+    for page in (work / "site").rglob("*.html"):
+        page.write_text(with_unbroken_flags(page.read_text()))
     (work / "site").rename(site)
     print("To read the site, run: python3 -m http.server --bind 127.0.0.1 --directory build/site")
     return 0

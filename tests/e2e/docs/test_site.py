@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from tests.support.oracle import ROOT, run
-from tools.build_site import Pages, adapted_lines, fetch_mermaid, load_in_diagram_pages
+from tools.build_site import Pages, adapted_lines, fetch_mermaid, load_in_diagram_pages, with_unbroken_flags
 
 
 def adapted(*lines):
@@ -32,6 +32,12 @@ def test_code_blocks_and_wrapped_sentences_are_not_changed():
 
 def test_a_pipe_in_a_table_is_unescaped_only_in_code():
     assert adapted("| `a \\| b` | c \\| d |") == ["| `a | b` | c \\| d |"]
+
+
+def test_only_flags_in_the_text_of_tables_are_marked():
+    html = '<p>--a</p><table><td><a href="#--b">re-run <code>{}=1 {}</code></a></td></table>'
+    marked = [f'<span class="flag">{flag}</span>' for flag in ("--max-txn-ops", "-w")]
+    assert with_unbroken_flags(html.format("--max-txn-ops", "-w")) == html.format(*marked)
 
 
 @pytest.fixture
