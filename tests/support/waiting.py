@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import os
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
 PAUSE_S = 0.05
+ASYNC_PAUSE_S = 0.01
 
 Found = TypeVar("Found")
 
@@ -24,6 +27,19 @@ def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "ti
         assert time.monotonic() < deadline_s, why() if callable(why) else why
         time.sleep(PAUSE_S)
     return found
+
+
+async def async_until(
+    condition: Callable[[], Found | Awaitable[Found]], limit_s: float = 30, why: object = "timed out"
+) -> Found:
+    """Like `until`, but let the event loop run meanwhile. The condition may return an awaitable."""
+    deadline_s = time.monotonic() + limit_s
+    while True:
+        found = condition()
+        if found := (await found if inspect.isawaitable(found) else found):
+            return found
+        assert time.monotonic() < deadline_s, why() if callable(why) else why
+        await asyncio.sleep(ASYNC_PAUSE_S)
 
 
 def pause(pid: int) -> None:

@@ -12,7 +12,7 @@ from quorate.client.policy import clock_s
 from tests.support.oracle import Member, running
 from tests.support.tcp_proxy import Proxy
 from tests.support.tiers import BOTH_KINDS
-from tests.support.waiting import until
+from tests.support.waiting import async_until, until
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
@@ -43,8 +43,7 @@ def invalidate_tokens(member: Member) -> None:
 async def wait_for_renewal(lease: Lease) -> None:
     """Wait until the member acknowledges a keepalive that is sent after this call."""
     renewed_until_s = clock_s() + lease.ttl_s
-    while clock_s() + lease.left_s <= renewed_until_s:
-        await asyncio.sleep(0.02)
+    await async_until(lambda: clock_s() + lease.left_s > renewed_until_s)
     assert not lease.lost
 
 

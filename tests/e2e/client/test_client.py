@@ -14,6 +14,7 @@ from quorate.client import BlockingClient, Client, CompactedError, EtcdError, op
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import Proxy
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 Body = Callable[[Client, Proxy], Awaitable[None]]
@@ -124,8 +125,11 @@ def test_write_is_not_retried_when_response_is_lost(member: Member) -> None:
         proxy.hold_responses(True)
         write = asyncio.create_task(client.put("k", "w"))
         async with Client(member.endpoint) as direct:
-            while (await direct.get("k")).value != b"w":
-                await asyncio.sleep(0.01)
+
+            async def is_written() -> bool:
+                return (await direct.get("k")).value == b"w"
+
+            await async_until(is_written)
         proxy.cut()
         proxy.hold_responses(False)
         with pytest.raises(EtcdError) as caught:

@@ -13,6 +13,7 @@ from quorate.client import LeaseLostError, lease
 from quorate.client.channel import Channel
 from quorate.client.lease import Guard, Lease
 from quorate.proto import rpc_pb2 as pb
+from tests.support.waiting import async_until
 
 TTL_S = 10
 
@@ -154,8 +155,7 @@ def test_further_members_are_tried_in_time_and_a_late_response_counts(
             await tried.wait()
             left_s = held.left_s
             responses[0].put_nowait(pb.LeaseKeepAliveResponse(ID=7, TTL=TTL_S).SerializeToString())
-            while held.left_s == left_s:
-                await asyncio.sleep(0.01)
+            await async_until(lambda: held.left_s != left_s)
         assert held.left_s == pytest.approx(left_s + TTL_S / 3)
         await held.close()
 

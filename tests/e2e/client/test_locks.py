@@ -16,6 +16,7 @@ from quorate.client.policy import clock_s
 from quorate.client.recipes import Mutex
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 LIMIT_S = 30
@@ -32,17 +33,23 @@ def run(member: Member, body: Callable[[Client], Awaitable[None]]) -> None:
 
 async def wait_for_queue(client: Client, name: str, length: int) -> list[int]:
     """Wait until `length` clients hold or wait for the lock. Return their lease IDs, starting with the holder's."""
-    while True:
-        found = await client.range(f"{name}/", prefix=True, order="ascend", sort_by="create")
-        if len(found.kvs) == length:
-            return [kv.lease for kv in found.kvs]
-        await asyncio.sleep(0.01)
+    found = []
+
+    async def has_length() -> bool:
+        found[:] = (await client.range(f"{name}/", prefix=True, order="ascend", sort_by="create")).kvs
+        return len(found) == length
+
+    await async_until(has_length)
+    return [kv.lease for kv in found]
 
 
 async def wait_for_no_leases(client: Client) -> None:
     """Wait until all leases are revoked. On a slow machine, revocation can finish after `release` returns."""
-    while await client.leases():
-        await asyncio.sleep(0.01)
+
+    async def has_none() -> bool:
+        return not await client.leases()
+
+    await async_until(has_none)
 
 
 def test_waiter_with_revoked_lease_does_not_acquire_lock(member: Member) -> None:
@@ -257,20 +264,21 @@ def test_holder_does_not_resume_after_pause_longer_than_ttl(member: Member) -> N
 
 
 @pytest.mark.parametrize("how", ["timeout", "cancel"])
-def test_lock_wait_ends_promptly_on_timeout_or_cancel_when_server_hangs(member: Member, how: str) -> None:
+def test_lock_wait_ends_before_its_cleanup_on_timeout_or_cancel_when_server_hangs(member: Member, how: str) -> None:
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
         async with client.lock("silent"), Client(proxy.endpoint) as other:
-            waiting = asyncio.create_task(other.lock("silent").acquire(1.0 if how == "timeout" else None))
+            lock = other.lock("silent", ttl_s=2 * LIMIT_S)  # the revocation is retried for as long as the TTL
+            waiting = asyncio.create_task(lock.acquire(LIMIT_S if how == "timeout" else None))
             await wait_for_queue(client, "silent", 2)
             proxy.hold_responses(True)
-            started_s = time.monotonic()
             if how == "cancel":
                 waiting.cancel()
+            else:
+                lock._wait_timeout.reschedule(0)  # a short timeout could expire before the lock is in the queue
             with pytest.raises(TimeoutError if how == "timeout" else asyncio.CancelledError):
                 await waiting
-            # Giving up on the lock must not wait for the cleanup calls to the hung server, which time out after 5 s.
-            assert time.monotonic() - started_s < 4.5
+            assert other.channel._cleanups, "the wait must end while the hung server still owes the revocation"
             proxy.hold_responses(False)
             await wait_for_queue(client, "silent", 1)
         await proxy.close()
@@ -293,8 +301,7 @@ def test_lock_and_barrier_waiters_survive_compaction_and_disconnects(member: Mem
                 await client.compact(written.header.revision)
                 seen = proxy.connections
                 proxy.cut()
-                while proxy.connections == seen:
-                    await asyncio.sleep(0.01)
+                await async_until(lambda seen=seen: proxy.connections > seen)
             assert not waiting.done()
             await first.release()
             await waiting
@@ -315,8 +322,7 @@ def test_lock_is_acquired_when_lease_grant_response_is_lost(member: Member) -> N
             proxy.hold_responses(True)
             lock = other.lock("granted")
             waiting = asyncio.create_task(lock.acquire())
-            while not await client.leases():
-                await asyncio.sleep(0.01)
+            await async_until(client.leases)
             proxy.cut()
             proxy.hold_responses(False)
             await waiting
@@ -334,8 +340,7 @@ def test_cancelled_lease_grant_with_explicit_id_leaves_no_lease(member: Member) 
         await asyncio.sleep(0)
         granting.cancel()
         await asyncio.wait({granting})
-        while client.channel._cleanups:
-            await asyncio.sleep(0.01)
+        await async_until(lambda: not client.channel._cleanups)
         assert await client.leases() == []
 
     run(member, body)

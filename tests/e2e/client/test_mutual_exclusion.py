@@ -21,6 +21,7 @@ import pytest
 from quorate.client import Client, LeaseLostError
 from tests.support.oracle import ROOT, Member
 from tests.support.tcp_proxy import Proxy
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 SECONDS = float(os.environ.get("QUORATE_EXCLUSION_S", "10"))
@@ -89,8 +90,7 @@ async def run_workers(member: Member, path: Path, faults: list[str]) -> None:
 
     try:
         async with Client(member.endpoint) as client:
-            while not path.stat().st_size:
-                await asyncio.sleep(0.01)
+            await async_until(lambda: path.stat().st_size)
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(SECONDS):
                     await asyncio.gather(*map(inject_faults, proxies, processes))

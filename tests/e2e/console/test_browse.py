@@ -29,7 +29,7 @@ from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.partition import CuttableCluster
 from tests.support.cluster import cluster
 from tests.support.oracle import running
-from tests.support.waiting import until
+from tests.support.waiting import async_until, until
 
 KEYS = st.lists(
     st.text("ab/\x1f~\x7f", min_size=1, max_size=7).map(str.encode) | st.binary(min_size=1, max_size=3), max_size=60
@@ -257,15 +257,16 @@ def test_console_fails_over_from_a_partitioned_member() -> None:
             found = json.loads(bytes((await api.level(request)).body))
             return [each["name"] for each in found["entries"]], found.get("sure")
 
+        async def is_sure_of(*expected: str) -> bool:
+            return await names() == ([*expected], True)
+
         made.puts(other, ["/old"])
-        while await names() != (["/old"], True):
-            await asyncio.sleep(0.05)
+        await async_until(lambda: is_sure_of("/old"))
         made.network.cut_off([partitioned])
         made.puts(other, ["/new"])
         assert await names() == (["/old"], False)
         session.client.channel.set_endpoints([partitioned.endpoint, other.endpoint])
-        while await names() != (["/new", "/old"], True):
-            await asyncio.sleep(0.05)
+        await async_until(lambda: is_sure_of("/new", "/old"))
         await session.close()
 
     try:

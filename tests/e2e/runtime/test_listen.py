@@ -21,7 +21,7 @@ import grpc.aio
 import pytest
 import trustme
 
-from quorate.base.units import SECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.runtime.listen import Listener, http_date
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket
@@ -36,6 +36,7 @@ from quorate.wire.server import ServerConnection
 from quorate.wire.web import HttpReply, HttpRequest
 from tests.e2e.runtime.connector import Connector
 from tests.e2e.runtime.echo_server import EchoServer, Result
+from tests.support.waiting import async_until
 from tests.support.wire import goaway_of, grpc_message, request_fields, split_frames
 
 UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
@@ -136,10 +137,16 @@ def test_server_enforces_grpc_timeout_header(echo):
         from tests.support.wire import HELLO, data, fields
 
         block = encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"50m")))
-        before = time.monotonic()
+        group = echo.listener.group
+        echo.until(lambda: group.sockets)
+        echo.do(group._coarse.cancel)  # the tick of every second would end the call too, but late
+        sent_ns = time.monotonic_ns()
         plain.sendall(HELLO + frames.frame(frames.HEADERS, 4, 1, block) + data(1, b""))
+        echo.until(lambda: echo.service.hanging)
+        arrived_ns = time.monotonic_ns()
         receive_until(plain, b"context deadline exceeded")
-        assert 0.04 < time.monotonic() - before < 1
+        assert time.monotonic_ns() - sent_ns > 40 * MILLISECOND
+        assert group._fine_ns <= arrived_ns + 50 * MILLISECOND
     echo.until(lambda: len(echo.service.ended) == 1)
 
 
@@ -531,8 +538,7 @@ def test_quorate_client_call_fails_as_unavailable_when_server_aborts(echo):
         result = Result(conn, "Unary", [b"u" * 1_500_000])
         assert await result.done == (0, "")
         hanging = Result(conn, "Hang", [b""])
-        while not echo.service.hanging:
-            await asyncio.sleep(0.001)
+        await async_until(lambda: echo.service.hanging)
         echo.listener.group.abort_all()
         assert (await hanging.done)[0] == 14
         assert conn.closed

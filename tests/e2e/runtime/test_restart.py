@@ -24,6 +24,7 @@ from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from tests.support.oracle import Member
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
@@ -231,12 +232,13 @@ def test_member_restarts_with_separate_wal_directory(member: Member, tmp_path: P
     assert ctl(member, "get", "a") == "a\nb\n"
 
 
-def test_a_write_that_fails_stops_the_member_without_losing_acknowledged_writes(member: Member) -> None:
+def test_a_write_that_fails_stops_the_member_without_losing_acknowledged_writes(member: Member, tmp_path: Path) -> None:
     member.start()
     fill(member, "k", 30)
-    # Let the member commit its database first, so that the file size limit below makes a WAL write fail and not a
-    # database write.
-    time.sleep(0.5)
+    # The file size limit below must make a WAL write fail, and not a database write. The storage version is the last
+    # write of a start, and a snapshot commits the database.
+    until(lambda: "storageVersion" in ctl(member, "endpoint", "status", "-w", "json"))
+    ctl(member, "snapshot", "save", str(tmp_path / "snapshot.db"))
     assert member.process is not None
     resource.prlimit(member.process.pid, resource.RLIMIT_FSIZE, (4096, 4096))
     assert member.etcdctl("--command-timeout=2s", "put", "refused", "x" * 10_000).returncode != 0
