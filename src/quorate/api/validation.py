@@ -4,6 +4,10 @@ Contract: the result depends only on the parsed request and the member's limits.
 transaction is walked once for all checks, because accessing a nested message is slow. The walk is O(n log n) in the
 number of operations, per nesting level.
 
+Most requests never reach this module. `api.kv` first offers their bytes to the scanners in `server.kv.key_read` and
+`server.kv.key_write`, which accept plain gets, plain puts and Kubernetes' transactions. If a new check can refuse one
+of those, the shortcut in `api.kv` must return False for it, so that the request comes here.
+
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """
 

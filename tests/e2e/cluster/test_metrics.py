@@ -21,6 +21,7 @@ from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.support.cluster import Cluster, cluster, metric_sum
+from tests.support.metrics import DECLARED, family_of, read_by_tools
 from tests.support.oracle import ROOT, Member
 from tests.support.tiers import BOTH_KINDS
 from tests.support.waiting import pause, until
@@ -66,6 +67,8 @@ CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
 TLS = tuple(f"quorate_certificate_not_{end}_timestamp_seconds[" for end in ("before", "after"))  # only with TLS
+AFTER_AN_EVENT = ("quorate_auto_restore_", "quorate_prefix_growth_bytes")  # an automatic restore, and a leak
+NO_METRICS = ("etcd_version", "quorate_version", "quorate_console_")  # fields of JSON output, and a cookie
 
 
 def dashboard() -> list[str]:
@@ -107,6 +110,14 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
             one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP + AUDIT + TLS)
         ]
         assert set(absent) <= {"alarm_type"}, expression
+
+
+def test_tools_read_only_metrics_that_members_export(quorate: Cluster) -> None:
+    read, scraped = read_by_tools(), merged(quorate.running())
+    assert len(read) > 40
+    optional = {name for name in DECLARED if f"{name}[".startswith(BACKUP + AUDIT + TLS + AFTER_AN_EVENT)}
+    known = {*scraped, *optional, *NO_METRICS}
+    assert {name: path for name, path in read.items() if family_of(name) not in known} == {}
 
 
 def test_series_used_by_upstream_dashboard_and_alerts_exist(quorate: Cluster) -> None:

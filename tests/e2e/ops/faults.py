@@ -14,6 +14,7 @@ from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.tls.validity import Validity
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW
+from tests.support.metrics import DECLARED, family_of
 
 
 def with_metrics(text: str) -> Callable[[ClusterState], None]:
@@ -21,6 +22,8 @@ def with_metrics(text: str) -> Callable[[ClusterState], None]:
 
     def inject(state: ClusterState) -> None:
         names = {line.partition(" ")[0] for line in text.splitlines()}
+        unknown = set(map(family_of, names)) - DECLARED
+        assert not unknown, f"no member exports {unknown}"
         kept = [line for line in HEALTHY_METRICS.splitlines() if line.partition(" ")[0] not in names]
         state.members[1].metrics = Metrics("\n".join([*kept, text]))
 

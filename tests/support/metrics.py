@@ -1,0 +1,29 @@
+"""The names of the metrics that members declare, and of those that Quorate's tools read."""
+
+import ast
+import re
+
+from quorate.base.backup_status import METRICS
+from quorate.http.collect import FAMILIES
+from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
+from tests.support.oracle import ROOT
+
+DECLARED = {*FAMILIES, *AUDIT_FAMILIES, *[name for _, name, _, _ in METRICS]}
+NAME = r"(?:etcd|quorate|grpc_server|process|os|go)_\w+"
+
+
+def family_of(series):
+    """Return a series' name without its labels, and without the suffix that a histogram adds."""
+    name = re.match(r"\w*", series)[0]
+    return name if name in DECLARED else re.sub("_(bucket|count|sum)$", "", name)
+
+
+def read_by_tools():
+    """Return each string in the tools' source that has the form of a metric's name, with a file that contains it."""
+    paths = [path for folder in ("ops", "cli", "console") for path in ROOT.glob(f"src/quorate/{folder}/**/*.py")]
+    return {
+        node.value: str(path.relative_to(ROOT))
+        for path in paths
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and re.fullmatch(NAME, node.value)
+    }
