@@ -1,4 +1,4 @@
-"""Compares the names and defaults in the two pages on automatic actions with the source and the deployment files."""
+"""Compares the names and defaults in the pages on automatic actions with the source and the deployment files."""
 
 import re
 
@@ -17,7 +17,15 @@ def rows(page):
     return [line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| ")]
 
 
-SIGNS = "\n".join(row[1] for row in rows(REFERENCE) if row[0].startswith("**"))  # the column "You see"
+SIGNS = "\n".join(row[-1] for row in rows(REFERENCE) if len(row) == 2)  # the column "In the log"
+LINKED = "".join((ROOT / "docs" / page).read_text() for page in set(re.findall(r"\(\.\./([\w/-]+\.md)", REFERENCE)))
+
+# Log messages of ordinary behavior, which the index leaves to these pages.
+ELSEWHERE = {
+    "operate/certificates.md": ["reloaded trusted CA file"],
+    "operate/users.md": ["enabled authentication"],
+    "recover/troubleshooting.md": ["dropped log lines", "joining the running cluster", "padded the WAL"],
+}
 
 
 def assert_known(pattern, text, known):
@@ -32,15 +40,19 @@ def test_flags_exist():
 
 def test_checks_alerts_and_autopilot_actions_exist():
     alerts = re.findall(r"alert: (\w+)", (ROOT / "deploy/prometheus/etcd-alerts.yaml").read_text())
-    assert_known("[Aa]lert `(.*?)`", SIGNS, alerts)
-    assert_known("[Cc]heck `(.*?)`", SIGNS, RUNBOOKS)
+    assert_known(r"`(etcd[A-Z]\w+)`", LINKED, alerts)
+    assert_known(r"`([\w-]+)`\]\(\.\./reference/runbooks\.md", LINKED, RUNBOOKS)
     assert_known("`autopilot action`, `(.*?)`", SIGNS, dict(COUNTED))
 
 
 def test_log_messages_are_in_the_source():
     source = "".join(path.read_text() for path in ROOT.glob("src/quorate/**/*.py") if "doctor" not in path.parts)
     strings = "\n".join(re.findall('".*"', re.sub('(?s)""".*?"""', "", source)))
-    assert_known("`(.*?)`", re.sub("(?i)(alert|check|in) `.*?`", "", SIGNS), strings)
+    assert_known("`(.*?)`", SIGNS, strings)
+    for page, messages in ELSEWHERE.items():
+        for message in messages:
+            assert f"`{message}`" in (ROOT / "docs" / page).read_text()
+            assert message in strings
 
 
 @pytest.mark.parametrize(
