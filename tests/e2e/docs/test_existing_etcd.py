@@ -1,4 +1,4 @@
-"""Runs docs/start/existing-etcd.md against upstream etcd, and checks the requests that tool-requests.md lists."""
+"""Runs docs/start/existing-etcd.md against upstream etcd, and checks the requests that reference/tools.md lists."""
 
 import re
 import sys
