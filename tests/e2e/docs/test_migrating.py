@@ -13,7 +13,7 @@ MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
 CHECK = "Check first"
 PROGRESS = "See which members are migrated"
-PANIC = "etcd panics after a rollback"
+EARLY_DATA = "Data from 0.2.0 or earlier", "../CHANGELOG.md"
 
 
 def start_upstream(lab, release):
@@ -65,10 +65,10 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release
     start_upstream(lab, release)
     migrate(lab, check_samples=release == "3.6")
     assert versions(lab) == {"3.7"}
-    prevent, repair = commands(PANIC, ROLLBACK)
+    prevent, repair = commands(*EARLY_DATA)
     if release == "3.7":
         for output in lab.run_on_each(prevent):
-            assert_sample(output, PANIC, ROLLBACK)
+            assert_sample(output, *EARLY_DATA)
     else:
         assert_sample(lab.run("".join(commands("Roll back to 3.6", ROLLBACK))), "Roll back to 3.6", ROLLBACK)
     if release == "3.5":
