@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import ROOT, environment
+from tests.support.oracle import ROOT, Member, environment
+from tests.support.waiting import until
 
 INDENT = "    "
 PAGE = ROOT / "docs/start/tour.md"
@@ -30,6 +34,18 @@ def tour() -> list[tuple[str, str]]:
     return [(command, output.rstrip("\n") + "\n" if output.strip() else "") for command, output in found]
 
 
+@pytest.fixture
+def etcd(tmp_path: Path) -> Iterator[Member]:
+    """A member with the settings that the Makefile exports for `make run`, on free loopback ports."""
+    settings = re.findall(r"^run: export (\w+) *[?:]?= *(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert settings
+    with closing(Member("quorate", f"{tmp_path}/default.etcd", name="default")) as member:
+        member.env = {name: re.sub(r"://[^/,]+", "://127.0.0.1:0", value) for name, value in settings}
+        member.start()
+        until((tmp_path / "default.etcd/member/console").exists, why="the console did not start")
+        yield member
+
+
 def test_python_example_prints_the_watched_value(capsys: pytest.CaptureFixture[str]) -> None:
     text = PAGE.read_text().split("## From Python\n")[1].split("\n## ")[0]
     code = "\n".join(line.removeprefix(INDENT) for line in text.splitlines() if line.startswith(INDENT))
@@ -40,7 +56,7 @@ def test_python_example_prints_the_watched_value(capsys: pytest.CaptureFixture[s
 
 @pytest.mark.tier("ci")
 @pytest.mark.process
-def test_tour_commands_print_their_documented_output(tmp_path: Path) -> None:
+def test_tour_commands_print_their_documented_output(etcd: Member, tmp_path: Path) -> None:
     commands = tour()
     assert len(commands) > 5
     for name in ("etcdctl", "etcdutl", "quorate"):
@@ -48,22 +64,21 @@ def test_tour_commands_print_their_documented_output(tmp_path: Path) -> None:
         tool.parent.mkdir(exist_ok=True)
         tool.write_text(f'#!/bin/sh\nexec {sys.executable} -m quorate.cli.{name}.main "$@"\n')
         tool.chmod(tool.stat().st_mode | stat.S_IXUSR)
-    with EmbeddedMember() as etcd:
-        path = f"{tmp_path}/bin:{os.environ['PATH']}"
-        env = environment({"PATH": path, "ETCDCTL_ENDPOINTS": etcd.endpoint})
-        for command, output in commands:
-            script = command.replace("127.0.0.1:2379", etcd.endpoint)
-            if script.endswith("# Ctrl-C stops it"):
-                assert printed_by_watch(script, output, env, tmp_path) == output, command
-                continue
-            done = subprocess.run(
-                ["bash", "-c", script], capture_output=True, text=True, check=False, env=env, cwd=tmp_path, timeout=60
-            )
-            assert done.returncode == 0, (command, done.stderr)
-            if output:
-                assert done.stdout.rstrip("\n") + "\n" == output, command
-            else:
-                assert done.stdout, command
+    env = environment({"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "ETCDCTL_ENDPOINTS": etcd.endpoint})
+    for command, output in commands:
+        script = command.replace("127.0.0.1:2379", etcd.endpoint)
+        if script.endswith("# Ctrl-C stops it"):
+            assert printed_by_watch(script, output, env, tmp_path) == output, command
+            continue
+        done = subprocess.run(
+            ["bash", "-c", script], capture_output=True, text=True, check=False, env=env, cwd=tmp_path, timeout=60
+        )
+        assert done.returncode == 0, (command, done.stdout, done.stderr)
+        if output:
+            pattern = ".*".join(map(re.escape, output.split("...")))  # `...` stands for any text within a line
+            assert re.fullmatch(pattern, done.stdout.rstrip("\n") + "\n"), f"{command} printed:\n{done.stdout}"
+        else:
+            assert done.stdout, command
     assert (tmp_path / "backup.db").exists()
 
 
