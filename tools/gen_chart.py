@@ -5,7 +5,7 @@ import textwrap
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from generated import update
+from generated import filled, split, update
 
 from bench.kubernetes.plot import STYLE
 
@@ -28,14 +28,6 @@ SIZING_ROWS = (
 )
 TEXT_WIDTH = 120
 WIDTH, LEFT, LONGEST_BAR, TOP, ROW_HEIGHT = 440, 76, 300, 76, 66  # narrow enough for a phone
-
-
-def split(page: str, name: str) -> tuple[str, str, str]:
-    """Return the text before, between and after the two markers of a section."""
-    found = re.fullmatch(rf"(.*<!-- BEGIN {name} -->)(.*)(<!-- END {name} -->.*)", page, re.DOTALL)
-    if not found:
-        raise SystemExit(f"a page lacks <!-- BEGIN {name} --> or <!-- END {name} -->")
-    return found[1], found[2], found[3]
 
 
 def cells(table: str, row: str) -> list[str]:
@@ -130,15 +122,6 @@ def chart(table: str) -> Iterator[str]:
     yield "</svg>\n"
 
 
-def filled(path: Path, sections: dict[str, list[str]]) -> str:
-    """Return a page with new lines in these sections."""
-    page = path.read_text(encoding="utf-8")
-    for name, lines in sections.items():
-        before, _, after = split(page, name)
-        page = "\n".join([before, "", *lines, "", after])
-    return page
-
-
 def main() -> None:
     results = (ROOT / "bench/results.md").read_text(encoding="utf-8")
     plain, with_backups, cluster = (split(results, name)[1] for name in ("kubernetes", "kubernetes-backups", "cluster"))
@@ -148,9 +131,9 @@ def main() -> None:
     update(
         {
             ROOT / "docs/pictures/throughput.svg": "\n".join(chart(plain)),
-            readme: filled(readme, {**shared, "headline": headline(cluster)}),
-            guide: filled(guide, {"cluster": list(sizing(cluster))}),
-            page: filled(page, {**shared, **details}),
+            readme: filled(readme, {**shared, "headline": headline(cluster)}, "\n"),
+            guide: filled(guide, {"cluster": sizing(cluster)}, "\n"),
+            page: filled(page, {**shared, **details}, "\n"),
         }
     )
 

@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 
 import yaml
-from generated import update
+from generated import WIDTH, filled, table, update
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
@@ -29,7 +29,6 @@ from quorate.runtime.audit import sink as audit  # noqa: E402
 
 REFERENCE = ROOT / "docs/reference"
 ALERTS = ROOT / "deploy" / "prometheus" / "etcd-alerts.yaml"
-WIDTH = 120
 PROCEDURES = {each.title: each for runbook in RUNBOOKS.values() for each in runbook.procedures}
 
 
@@ -77,8 +76,7 @@ def numbered(steps: Sequence[Step], page: str = "") -> str:
 def metrics() -> list[str]:
     families = {**FAMILIES, **audit.FAMILIES, **{name: (kind, text) for _, name, kind, text in METRICS}}
     own = sorted(name for name in families if name.startswith("quorate_"))
-    rows = [f"| `{name}` | {' | '.join(families[name])} |" for name in own]
-    return ["\n".join(["| Metric | Type | Meaning |", "|---|---|---|", *rows])]
+    return [table(("Metric", "Type", "Meaning"), ((f"`{name}`", *families[name]) for name in own))]
 
 
 def alerts() -> list[str]:
@@ -93,8 +91,8 @@ def alerts() -> list[str]:
 
 
 def checks() -> list[str]:
-    rows = [f"| [`{check}`](#{check}) | {runbook.summary} |" for check, runbook in RUNBOOKS.items()]
-    parts = ["\n".join(["| Check | Finding |", "|---|---|", *rows]), paragraph(CONVENTIONS)]
+    rows = [(f"[`{check}`](#{check})", runbook.summary) for check, runbook in RUNBOOKS.items()]
+    parts = [table(("Check", "Finding"), rows), paragraph(CONVENTIONS)]
     for check, runbook in RUNBOOKS.items():
         parts += [f"### {check}", paragraph(f"**{runbook.summary}.** {runbook.meaning}")]
         parts.append(paragraph(f"**Impact.** {runbook.impact}"))
@@ -108,16 +106,15 @@ def procedures() -> list[str]:
 
 def pages() -> dict[Path, str]:
     """Return the up-to-date text of every page that has a generated section."""
-    places = {metrics: "metrics.md", alerts: "alerts.md", checks: "runbooks.md", procedures: "runbooks.md"}
-    sections = [(REFERENCE / page, section.__name__, section()) for section, page in places.items()]
+    sections = {
+        REFERENCE / "metrics.md": {"metrics": metrics()},
+        REFERENCE / "alerts.md": {"alerts": alerts()},
+        REFERENCE / "runbooks.md": {"checks": checks(), "procedures": procedures()},
+    }
     for title, procedure in PROCEDURES.items():
         path, _ = location(title)
-        sections.append((path, marker_name(title), [numbered(procedure.steps, path.read_text())]))
-    texts = {path: path.read_text() for path, _, _ in sections}
-    for path, name, parts in sections:
-        text, begin, end = texts[path], f"<!-- BEGIN {name} -->", f"<!-- END {name} -->"
-        texts[path] = "\n\n".join([text[: text.index(begin) + len(begin)], *parts, text[text.index(end) :]])
-    return texts
+        sections.setdefault(path, {})[marker_name(title)] = [numbered(procedure.steps, path.read_text())]
+    return {path: filled(path, each) for path, each in sections.items()}
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.base.flag import NONE, REFUSED, USED, flags_of
 from quorate.cli.etcd import help as etcd_help
-from quorate.cli.etcd.flags import FLAGS, IGNORED, OLD_NAMES, OWN, SECTIONS, definitions, deprecation
+from quorate.cli.etcd.flags import FLAGS, GATES, IGNORED, OLD_NAMES, OWN, SECTIONS, definitions, deprecation
 from quorate.cli.etcd.settings import resolve
 from quorate.cli.etcd.values import Values, effective_gates
 from quorate.cli.framework.flags import GoFlagSet, variable_of
@@ -108,6 +108,12 @@ def test_warning_for_flag_removed_in_3_7_names_replacement() -> None:
         assert (
             deprecation(gone) == f"--{gone} was removed in etcd 3.7. Quorate still accepts it; use {successor} instead."
         )
+
+
+def test_configuration_page_lists_each_feature_gate_with_its_default() -> None:
+    section = (ROOT / "docs/reference/configuration.md").read_text().split("\n## Feature gates\n")[1].split("\n## ")[0]
+    listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| \S", section, re.MULTILINE)
+    assert listed == [(name, str(on).lower()) for name, on in GATES.items()]
 
 
 def test_generated_configuration_doc_is_up_to_date() -> None:
