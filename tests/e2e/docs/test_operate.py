@@ -4,16 +4,19 @@ import re
 
 import pytest
 
+from quorate.ops.keys.export import BYTES_MAX
 from quorate.testing import EmbeddedMember
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.lab import CREATE, Lab, start
 from tests.e2e.docs.samples import assert_sample, unprinted, wait_for_sample
+from tests.support.oracle import ROOT
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
-SLOW, KEYS = "operate/slow-requests.md", "operate/keys.md"
+SLOW, KEYS, EXPORT = "operate/slow-requests.md", "operate/keys.md", "operate/export.md"
+DATABASE = b"host=db1\nport=5432\n"
 # With this threshold, a list of a few megabytes is slow on any machine.
 SETTINGS = 'printf "%s\\n" ETCD_WARNING_APPLY_DURATION=1ms "ETCD_AUDIT_LOG=$DATA_DIR-audit/audit.log" >> "$CONF"'
 USERS = """
@@ -136,6 +139,42 @@ def test_mirror_copies_a_key(shell):
             shell.run(f"kill -KILL {pid}")
 
 
+def put_settings(client):
+    client.put("/app/cache", "on")
+    client.put("/app/db", DATABASE)
+    client.put("/app/leader", "3", lease=client.lease_grant(600).ID)
+
+
+def values(client):
+    return {pair.key: pair.value for pair in client.range("/", prefix=True).kvs}
+
+
+def test_settings_in_git_are_reviewed_applied_and_rolled_back(shell):
+    with EmbeddedMember() as member, member.client() as client:
+        put_settings(client)
+        before = values(client)
+        # In a git hook, the variables GIT_* name the repository of Quorate itself.
+        shell.run("""unset "${!GIT_@}"; git init -q settings; cd settings
+            git config user.name me; git config user.email me@example.org""")
+
+        def follow(heading, flags="", status=0):
+            (script,) = commands(heading, EXPORT)
+            setup = f'cd settings; unset "${{!ETCDCTL_@}}" "${{!GIT_@}}"; export ETCDCTL_ENDPOINTS={member.endpoint}'
+            code, output = shell.attempt(f"{setup}\n{script.strip()} {flags}")
+            assert code == status, output
+            return output
+
+        assert_sample(follow("Export a prefix"), "Export a prefix", EXPORT)
+        follow("Edit and commit")
+        assert_sample(follow("Review an import", status=6), "Review an import", EXPORT)
+        assert values(client) == before
+        assert_sample(follow("Apply the file", "--yes"), "Apply the file", EXPORT)
+        assert values(client) == {**before, b"/app/db": DATABASE.replace(b"db1", b"db2"), b"/app/workers": b"8"}
+        follow("Review an import")
+        assert_sample(follow("Roll back", "--yes"), "Roll back", EXPORT)
+        assert values(client) == before
+
+
 def test_import_copies_a_prefix_and_undo_reverts_it(shell):
     with (
         EmbeddedMember() as source,
@@ -143,27 +182,24 @@ def test_import_copies_a_prefix_and_undo_reverts_it(shell):
         source.client() as old,
         destination.client() as new,
     ):
-        old.put("/app/cache", "on")
-        old.put("/app/db", database := b"host=db1\nport=5432\n")
-        old.put("/app/leader", "3", lease=old.lease_grant(600).ID)
+        put_settings(old)
         new.put("/app/db", before := b"host=db2\nport=5432\n")
 
-        def follow(heading, flags="--yes"):
-            script = commands(heading, "operate/mirror.md")[0].strip()
+        def follow(heading):
+            script = commands(heading, EXPORT)[0].strip()
             script = script.replace("source:2379", source.endpoint).replace("destination:2379", destination.endpoint)
             script = script.replace("cdf818194e3a8c32", f"{new.status().header.cluster_id:x}")
-            output = shell.run(f'unset "${{!ETCDCTL_@}}"; {{ {script} {flags}; }} 2>&1')
-            assert_sample(output.replace(destination.endpoint, "destination:2379"), heading, "operate/mirror.md")
+            output = shell.run(f'unset "${{!ETCDCTL_@}}"; {{ {script} --yes; }} 2>&1')
+            assert_sample(output.replace(destination.endpoint, "destination:2379"), heading, EXPORT)
 
-        follow("Export a prefix", flags="")
-        follow("Review an import", flags="|| test $? = 6")
         follow("Copy a prefix once")
         follow("Change the prefix")
-        new.put("/app/old", "1")
-        follow("Delete the keys that the file lacks")
         follow("Revert an import")
-        found = {pair.key: pair.value for pair in new.range("/", prefix=True).kvs}
-        assert found == {b"/app/db": before, b"/test/app/cache": b"on", b"/test/app/db": database}
+        assert values(new) == {b"/app/db": before, b"/test/app/cache": b"on", b"/test/app/db": DATABASE}
+
+
+def test_the_export_page_has_the_size_limit_of_a_file():
+    assert f"| It exceeds {BYTES_MAX >> 20} MiB," in (ROOT / "docs" / EXPORT).read_text()
 
 
 def test_undo_brings_back_one_key(shell):
