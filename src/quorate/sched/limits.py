@@ -1,7 +1,8 @@
 """The limits on the time and memory that clients can take from a member, each with its reason.
 
 Declare a limit that etcd lacks in `limit_table`.
-tools/gen_limits_doc.py generates docs/reference/limits.md from these values. Run it after a change.
+After a change, run `make docs`. tests/unit/sched/test_limits_doc.py then names the sentences of
+docs/reference/limits.md that you must edit by hand.
 """
 
 from __future__ import annotations
