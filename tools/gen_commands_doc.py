@@ -92,8 +92,8 @@ def blocks(path: Sequence[Command], name: str) -> Iterator[str]:
     command = path[-1]
     below = subcommands(command)
     yield f"{'#' * (len(path) + 1)} {name}"
-    if not below:
-        yield fence("text", name + command.use.removeprefix(command.name))
+    if not below and (arguments := command.use.removeprefix(command.name)):
+        yield fence("text", name + arguments)
     yield from description(command, path[0])
     if below:
         links = [f"[`{each.name}`](#{name.replace(' ', '-')}-{each.name})" for each in below]

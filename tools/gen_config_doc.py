@@ -16,7 +16,7 @@ from quorate.cli.etcd.configfile import NESTED  # noqa: E402
 from quorate.cli.etcd.flags import IGNORED, SECTIONS  # noqa: E402
 
 PAGE = ROOT / "docs/reference/configuration.md"
-HEADING = ("Flag", "Default", "Config file key", "Description", "In Quorate")
+HEADING = ("Flag", "Default", "Description")
 
 
 def state(flag: Flag) -> str:
@@ -24,25 +24,25 @@ def state(flag: Flag) -> str:
         return f"**Refused**: {flag.note}"
     if flag.state == NONE:
         return f"**No effect**: {flag.note}"
-    return flag.note
+    return f"**In Quorate**: {flag.note}" if flag.note else ""
 
 
 def key(flag: Flag) -> str:
-    """Return the setting's key in the config file, with its sections."""
+    """Describe the setting's key in the config file, unless that is the flag's name."""
     for path, names in NESTED.items():
         for text, name in names.items():
             if name == flag.name:
                 for part in reversed(path.split()):
                     text = f"{part}: {{{text}}}"
-                return f"`{text}`"
-    return f"`{flag.name}`" if flag.yaml else ""
+                return f"File: `{text}`."
+    return "" if flag.yaml else "Not in the file."
 
 
 def row(flag: Flag) -> tuple[str, ...]:
     default = f"`{flag.default}`" if flag.default else ""
     names = f"`--{flag.name}`" + (f", `--{flag.old}`" if flag.old else "")
-    text = flag.help + (f" Replaced by the feature gate `{flag.gate}`." if flag.gate else "")
-    return names, default, key(flag), text, state(flag)
+    gate = f"Replaced by the feature gate `{flag.gate}`." if flag.gate else ""
+    return names, default, " ".join([flag.help, gate, key(flag), state(flag)])
 
 
 def flag_tables() -> Iterator[str]:
