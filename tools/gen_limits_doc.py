@@ -41,10 +41,9 @@ def tables(declared: Iterable[limit_table.Limit]) -> dict[str, list[str]]:
     """Return the table of each kind of limit. The kind is the name of its section."""
     rows: dict[str, list[tuple[str, ...]]] = {}
     for each in declared:
-        rows.setdefault(each.kind, []).append(
-            (f"`{each.name}`", each.subject, shown(each.value), each.etcd, each.effect)
-        )
-    return {kind: [table(("Name", "Limit", "Value", "In etcd", "When it is reached"), rows[kind])] for kind in rows}
+        value = f"{shown(each.value)}. In etcd: {each.etcd}."
+        rows.setdefault(each.kind, []).append((f"`{each.name}`: {each.subject}", value, each.effect))
+    return {kind: [table(("Limit", "Value", "When it is reached"), rows[kind])] for kind in rows}
 
 
 if __name__ == "__main__":
