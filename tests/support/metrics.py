@@ -18,12 +18,18 @@ def family_of(series):
     return name if name in DECLARED else re.sub("_(bucket|count|sum)$", "", name)
 
 
+def _names_in(source):
+    """Yield the strings that have the form of a metric's name, or that are passed to a method of `metrics`."""
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Constant(str(text)) if re.fullmatch(NAME, text):
+                yield text
+            case ast.Call(ast.Attribute(attr="value" | "has" | "parts" | "histogram"), [ast.Constant(str(text)), *_]):
+                if "metrics." in ast.unparse(node.func):
+                    yield text
+
+
 def read_by_tools():
-    """Return each string in the tools' source that has the form of a metric's name, with a file that contains it."""
+    """Return the metric names in the source of the commands and the console, each with a file that contains it."""
     paths = [path for folder in ("ops", "cli", "console") for path in ROOT.glob(f"src/quorate/{folder}/**/*.py")]
-    return {
-        node.value: str(path.relative_to(ROOT))
-        for path in paths
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Constant) and isinstance(node.value, str) and re.fullmatch(NAME, node.value)
-    }
+    return {name: str(path.relative_to(ROOT)) for path in paths for name in _names_in(path.read_text())}

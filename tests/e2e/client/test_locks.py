@@ -276,9 +276,11 @@ def test_lock_wait_ends_before_its_cleanup_on_timeout_or_cancel_when_server_hang
                 waiting.cancel()
             else:
                 lock._wait_timeout.reschedule(0)  # a short timeout could expire before the lock is in the queue
+            for _ in range(40):  # 4 s of the loop's timers; a pause of the process uses up only one of them
+                await asyncio.wait({waiting}, timeout=0.1)
+            assert waiting.done(), "the wait must end while the hung server still owes the revocation"
             with pytest.raises(TimeoutError if how == "timeout" else asyncio.CancelledError):
                 await waiting
-            assert other.channel._cleanups, "the wait must end while the hung server still owes the revocation"
             proxy.hold_responses(False)
             await wait_for_queue(client, "silent", 1)
         await proxy.close()

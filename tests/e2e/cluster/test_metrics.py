@@ -67,7 +67,13 @@ CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
 TLS = tuple(f"quorate_certificate_not_{end}_timestamp_seconds[" for end in ("before", "after"))  # only with TLS
-AFTER_AN_EVENT = ("quorate_auto_restore_", "quorate_prefix_growth_bytes")  # an automatic restore, and a leak
+# These appear after an automatic restore, a leak, a limit's action, or a start with incomplete backup settings.
+AFTER_AN_EVENT = (
+    "quorate_auto_restore_",
+    "quorate_prefix_growth_bytes",
+    "quorate_limit_actions_total",
+    "quorate_backup_identity_without_recipient",
+)
 NO_METRICS = ("etcd_version", "quorate_version", "quorate_console_")  # fields of JSON output, and a cookie
 
 
@@ -112,12 +118,22 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
         assert set(absent) <= {"alarm_type"}, expression
 
 
-def test_tools_read_only_metrics_that_members_export(quorate: Cluster) -> None:
-    read, scraped = read_by_tools(), merged(quorate.running())
-    assert len(read) > 40
+def exported(running: Cluster) -> set[str]:
+    """Return the metrics that a cluster exports, and those that it would with other settings or after an event."""
     optional = {name for name in DECLARED if f"{name}[".startswith(BACKUP + AUDIT + TLS + AFTER_AN_EVENT)}
-    known = {*scraped, *optional, *NO_METRICS}
-    assert {name: path for name, path in read.items() if family_of(name) not in known} == {}
+    return {*merged(running.running()), *optional}
+
+
+def test_declared_quorate_metrics_are_exported(quorate: Cluster) -> None:
+    unwritten = {name for name in DECLARED if name.startswith("quorate_")} - exported(quorate)
+    assert not unwritten, f"write the values of {unwritten} in http/collect.py"
+
+
+def test_tools_read_only_metrics_that_members_export(quorate: Cluster) -> None:
+    read, known = read_by_tools(), {*exported(quorate), *NO_METRICS}
+    assert len(read) > 40
+    unknown = {name: path for name, path in read.items() if family_of(name) not in known}
+    assert not unknown, f"no member exports {unknown}; correct the name, or write the value in http/collect.py"
 
 
 def test_series_used_by_upstream_dashboard_and_alerts_exist(quorate: Cluster) -> None:

@@ -142,12 +142,12 @@ def test_server_enforces_grpc_timeout_header(echo):
         echo.do(group._coarse.cancel)  # the tick of every second would end the call too, but late
         sent_ns = time.monotonic_ns()
         plain.sendall(HELLO + frames.frame(frames.HEADERS, 4, 1, block) + data(1, b""))
-        echo.until(lambda: echo.service.hanging)
-        arrived_ns = time.monotonic_ns()
+        echo.until(lambda: group._fine_ns)
+        for _ in range(4):  # the server's own timers, so that a busy host delays them together with the deadline
+            echo.await_(asyncio.sleep(0.05))
+        assert echo.do(lambda: group._fine is None and len(echo.service.ended) == len(echo.service.hanging))
+        assert group._fine_ns >= sent_ns + 50 * MILLISECOND
         receive_until(plain, b"context deadline exceeded")
-        assert time.monotonic_ns() - sent_ns > 40 * MILLISECOND
-        assert group._fine_ns <= arrived_ns + 50 * MILLISECOND
-    echo.until(lambda: len(echo.service.ended) == 1)
 
 
 def test_distant_deadline_causes_no_early_timer_wakeups(echo, channel):
