@@ -67,13 +67,8 @@ CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
 TLS = tuple(f"quorate_certificate_not_{end}_timestamp_seconds[" for end in ("before", "after"))  # only with TLS
-# These appear after an automatic restore, a leak, a limit's action, or a start with incomplete backup settings.
-AFTER_AN_EVENT = (
-    "quorate_auto_restore_",
-    "quorate_prefix_growth_bytes",
-    "quorate_limit_actions_total",
-    "quorate_backup_identity_without_recipient",
-)
+# These appear with --backup-url, after an automatic restore, during a leak, or once a limit has acted.
+CONDITIONAL = ("quorate_backup_", "quorate_auto_restore_", "quorate_prefix_growth_bytes", "quorate_limit_actions_total")
 NO_METRICS = ("etcd_version", "quorate_version", "quorate_console_")  # fields of JSON output, and a cookie
 
 
@@ -120,7 +115,7 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
 
 def exported(running: Cluster) -> set[str]:
     """Return the metrics that a cluster exports, and those that it would with other settings or after an event."""
-    optional = {name for name in DECLARED if f"{name}[".startswith(BACKUP + AUDIT + TLS + AFTER_AN_EVENT)}
+    optional = {name for name in DECLARED if f"{name}[".startswith(AUDIT + TLS + CONDITIONAL)}
     return {*merged(running.running()), *optional}
 
 
