@@ -25,8 +25,8 @@ FENCE = re.compile(r" *(`{3,})")
 LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
 LINK = re.compile(r'(\]\(|src(?:set)?=")(?!\w+:)([^\s)"#]+)')
 CODE_SPAN = re.compile(r"`[^`]+`")
-HTML_TABLE = re.compile(r"<table>.*?</table>", re.DOTALL)
-TAG_OR_FLAG = re.compile(r"<[^>]*>|(?<![\w-])(--?[a-z][\w-]*)")
+ARTICLE = re.compile(r"<article.*?</article>", re.DOTALL)
+TAG_OR_FLAG = re.compile(r"<pre.*?</pre>|<[^>]*>|(?<![\w-])(--?[a-z][\w-]*)", re.DOTALL)
 
 
 def navigation(index: str) -> dict[str, dict[str, str]]:
@@ -123,12 +123,12 @@ def load_in_diagram_pages(script: Path, folder: Path) -> None:
 
 
 def with_unbroken_flags(html: str) -> str:
-    """Mark the flags in a page's tables for style.css, because browsers break a line after any hyphen."""
+    """Mark the flags in a page's text for style.css, because browsers break a line after any hyphen."""
 
     def marked(found: re.Match[str]) -> str:
         return f'<span class="flag">{found[1]}</span>' if found[1] else found[0]
 
-    return HTML_TABLE.sub(lambda table: TAG_OR_FLAG.sub(marked, table[0]), html)
+    return ARTICLE.sub(lambda article: TAG_OR_FLAG.sub(marked, article[0]), html)
 
 
 def main() -> int:

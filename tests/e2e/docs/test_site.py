@@ -34,8 +34,8 @@ def test_a_pipe_in_a_table_is_unescaped_only_in_code():
     assert adapted("| `a \\| b` | c \\| d |") == ["| `a | b` | c \\| d |"]
 
 
-def test_only_flags_in_the_text_of_tables_are_marked():
-    html = '<p>--a</p><table><td><a href="#--b">re-run <code>{}=1 {}</code></a></td></table>'
+def test_only_flags_in_the_text_of_a_page_are_marked():
+    html = '<nav>--a</nav><article><pre>--b</pre><td><a href="#--c">re-run <code>{}=1 {}</code></a></td></article>'
     marked = [f'<span class="flag">{flag}</span>' for flag in ("--max-txn-ops", "-w")]
     assert with_unbroken_flags(html.format("--max-txn-ops", "-w")) == html.format(*marked)
 
