@@ -34,15 +34,15 @@ def key(flag: Flag) -> str:
             if name == flag.name:
                 for part in reversed(path.split()):
                     text = f"{part}: {{{text}}}"
-                return f"File: `{text}`."
-    return "" if flag.yaml else "Not in the file."
+                return f"Key: `{text}`."
+    return "" if flag.yaml else "No config file key."
 
 
 def row(flag: Flag) -> tuple[str, ...]:
     default = f"`{flag.default}`" if flag.default else ""
     names = f"`--{flag.name}`" + (f", `--{flag.old}`" if flag.old else "")
     gate = f"Replaced by the feature gate `{flag.gate}`." if flag.gate else ""
-    return names, default, " ".join([flag.help, gate, key(flag), state(flag)])
+    return names, default, " ".join([flag.help.rstrip(". ") + ".", gate, key(flag), state(flag)])
 
 
 def flag_tables() -> Iterator[str]:

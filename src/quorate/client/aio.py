@@ -297,7 +297,7 @@ class Client(KeyClient):
     ) -> insight_pb2.TimesOfResponse:
         """Return when each revision was written, in Unix nanoseconds, or 0 if the member has no record of it.
 
-        Takes at most `quorate.proto.TIMES_OF_MAX` revisions. Quorate only.
+        Takes at most `quorate.proto.TIMES_OF_MAX` (10,000) revisions. Quorate only.
         """
         request = insight_pb2.TimesOfRequest(revisions=revisions)
         sent_ns = time.time_ns()

@@ -34,7 +34,7 @@ from quorate.runtime.log import writer
 from quorate.sched import limit_actions, limits, memory_limit
 from quorate.sched.budget import Budgets
 from quorate.sched.thresholds import thresholds
-from quorate.server.autopilot import create_gate, defrag, fitness, growth_rule, policy
+from quorate.server.autopilot import absence, create_gate, defrag, fitness, growth_rule, policy
 from quorate.server.consensus import snapshots
 from quorate.server.logs import sampling, slow_log
 from quorate.server.shared.config import ServerConfig
@@ -141,6 +141,7 @@ def autopilot_phrases() -> list[str]:
         f"| {growth_rule.LIMIT_PERCENT}%, or from {growth_rule.EARLY_PERCENT}% for a fast leak",
         f"| {growth_rule.LAST_PERCENT}% | Another growing prefix",
         f"| Below {growth_rule.LIFT_PERCENT}%",
+        f"as down after {duration(absence.DOWN_NS)} of silence",
         f"existing limits end after {duration(create_gate.EXPIRY_NS)}",
         f"- {FRAGMENTED_PERCENT}% of its database is free",
         f"the database has {FRAGMENTED_BYTES // MB} MB or {DEFRAG_GAIN_PERCENT}% of the quota",

@@ -252,15 +252,15 @@ RUNBOOKS = {
     "continuous-backup": runbook(
         "Continuous backup is failing",
         meaning=f"""
-            The last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no snapshot after
-            {limit.FIRST_SNAPSHOT_S // 60} minutes, or the agent's test restore failed or has not succeeded for
+            No agent is active, the last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no
+            snapshot after {limit.FIRST_SNAPSHOT_S // 60} minutes, or the test restore failed or has not succeeded for
             {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or
             the last upload is dated in the future. Or the archive and the cluster have had different data, or another
             cluster uses the archive. Or a member has `--backup-identity` but no `--backup-recipient`, so it does not
             encrypt. Doctor reads this from the metrics of members that have `--backup-url`. With
             `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports gaps and clock jumps of
-            the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable. This is a warning. A cluster
-            without continuous backup does not get it.
+            the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable. Doctor warns only if the
+            cluster has continuous backup.
         """,
         impact="The cluster keeps serving, but a restore may lose recent writes or fail.",
         confirm="""
