@@ -39,7 +39,7 @@ def description(monkeypatch, tmp_path):
 def test_relative_links_become_text_without_a_repository(description):
     text = description("")
     assert targets(text) == [each for each in targets(README) if each.startswith(("https:", "#"))]
-    assert "under the Apache License 2.0." in text
+    assert "The license is Apache 2.0; NOTICE has the credits." in text
 
 
 @pytest.mark.parametrize("suffix", ["", "/", ".git"])
