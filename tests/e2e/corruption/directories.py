@@ -268,6 +268,12 @@ def element_tables(content: bytes) -> set[int]:
     return {at for each in _elements(db) for at in range(each.at + 4, each.at + ELEMENT_SIZE)}
 
 
+def bucket_flag(content: bytes, name: bytes) -> int:
+    """Return the offset of the byte that marks this name as a bucket."""
+    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
+    return next(each.at for each in _elements(db) if each.is_bucket and content[each.key : each.value] == name)
+
+
 class _Element(NamedTuple):
     """An element of a leaf page, with the file offsets of itself, its key, its value and the value's end."""
 

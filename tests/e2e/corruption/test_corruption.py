@@ -8,6 +8,7 @@ import pytest
 
 from quorate.errors import CorruptError
 from quorate.server.boot.damage import is_damage
+from quorate.storage import schema
 from tests.e2e.corruption.cases import (
     BAD,
     CLEAN,
@@ -21,7 +22,7 @@ from tests.e2e.corruption.cases import (
     Case,
     run,
 )
-from tests.e2e.corruption.directories import DB, Files, base, intact_dump, start
+from tests.e2e.corruption.directories import DB, Files, base, bucket_flag, intact_dump, start
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.node import Node
 
@@ -78,3 +79,16 @@ def test_refusal_counts_as_damage_and_changes_no_data(kind: str) -> None:
             refusals.append((error, overwritten(files, disk)))
     assert len(refusals) > CASES // 10
     assert [(error, lost) for error, lost in refusals if lost or not is_damage(error)] == []
+
+
+@pytest.mark.parametrize("name", schema.BUCKETS, ids=bytes.decode)
+@pytest.mark.parametrize(("kind", "suffix"), [("old", "/db"), ("received", ".snap.db")])
+def test_a_bucket_that_has_lost_its_flag_is_refused_as_damage(kind: str, suffix: str, name: bytes) -> None:
+    files = dict(base(kind))
+    (path,) = [each for each in files if each.endswith(suffix)]
+    at = bucket_flag(files[path], name)
+    files[path] = files[path][:at] + b"\0" + files[path][at + 1 :]
+    with pytest.raises(CorruptError, match="is not a bucket") as caught:
+        Node(disk := MemoryDisk(files))
+    assert is_damage(caught.value)
+    assert overwritten(files, disk) == []

@@ -79,12 +79,15 @@ class ReadTx:
         return self.meta.high_water * self.meta.page_size
 
     def bucket(self, name: bytes) -> Tree | None:
-        """Return a top-level bucket."""
+        """Return a top-level bucket. bbolt stores no plain values there, so one of that name raises CorruptError."""
         found = self._buckets.get(name)
         if found is None:
             found = self.root.bucket(name)
             if found is not None:
                 self._buckets[name] = found
+            elif self.root.get(name) is not None:
+                offset = self.meta.root * self.meta.page_size
+                raise self.pages.fault(offset, f"{name!r} at the top level is not a bucket")
         return found
 
     def buckets(self) -> Iterator[tuple[bytes, Tree]]:
