@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorate.base.backup_status import METRICS
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
@@ -62,13 +61,14 @@ MIXIN = [
 
 # A member exports these metrics only after its first alarm, or its first failure to receive from a peer.
 CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
-# A member exports the backup metrics only with --backup-url, and the audit metrics only with --audit-log. The "[" is
-# appended to match the results of `missing()`, which have the form `name[matchers]`.
-BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
-AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
-TLS = tuple(f"quorate_certificate_not_{end}_timestamp_seconds[" for end in ("before", "after"))  # only with TLS
-# These appear with --backup-url, after an automatic restore, during a leak, or once a limit has acted.
-CONDITIONAL = ("quorate_backup_", "quorate_auto_restore_", "quorate_prefix_growth_bytes", "quorate_limit_actions_total")
+# A member exports these only with --backup-url, --audit-log or TLS.
+OPTIONAL = {
+    *(name for name in DECLARED if name.startswith("quorate_backup_")),
+    *AUDIT_FAMILIES,
+    *(f"quorate_certificate_not_{end}_timestamp_seconds" for end in ("before", "after")),
+}
+# Prefixes of those that appear after an automatic restore, during a leak, or once a limit has acted.
+AFTER_EVENTS = ("quorate_auto_restore_", "quorate_prefix_growth_bytes", "quorate_limit_actions_total")
 NO_METRICS = ("etcd_version", "quorate_version", "quorate_console_")  # fields of JSON output, and a cookie
 
 
@@ -107,16 +107,13 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
     expressions = [each for each in dashboard() + alerts() if "quorate_prefix_growth_bytes" not in each]
     assert len(expressions) > 40
     for expression in expressions:
-        absent = [
-            one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP + AUDIT + TLS)
-        ]
-        assert set(absent) <= {"alarm_type"}, expression
+        absent = {one.partition("[")[0] for one in missing(expression, scraped)}  # each is `name[matchers]`
+        assert absent <= {"alarm_type", *CREATED_ON_DEMAND, *OPTIONAL}, expression
 
 
 def exported(running: Cluster) -> set[str]:
     """Return the metrics that a cluster exports, and those that it would with other settings or after an event."""
-    optional = {name for name in DECLARED if f"{name}[".startswith(AUDIT + TLS + CONDITIONAL)}
-    return {*merged(running.running()), *optional}
+    return {*merged(running.running()), *OPTIONAL, *(name for name in DECLARED if name.startswith(AFTER_EVENTS))}
 
 
 def test_declared_quorate_metrics_are_exported(quorate: Cluster) -> None:

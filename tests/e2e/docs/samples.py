@@ -14,10 +14,15 @@ def _shape(line):
     return " ".join(re.sub(r"([-─])\1\1+", "---", re.sub(f"{_ID}|{_QUANTITY}", "0", line)).split())
 
 
+def as_pattern(sample):
+    """Return the regular expression for a sample of output, in which `...` stands for any text within a line."""
+    return ".*".join(map(re.escape, sample.split("...")))
+
+
 def unprinted(sample, output):
-    """Return the lines of a sample that the output lacks. `...` stands for any text, and the order may differ."""
+    """Return the lines of a sample that the output lacks. The order may differ."""
     printed = "\n".join(map(_shape, output.splitlines()))
-    patterns = {line: ".*".join(map(re.escape, _shape(line).split("..."))) for line in sample.splitlines() if line}
+    patterns = {line: as_pattern(_shape(line)) for line in sample.splitlines() if line}
     return [line for line, pattern in patterns.items() if not re.search(f"^{pattern}$", printed, re.MULTILINE)]
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from quorate.testing import EmbeddedMember
+from tests.e2e.docs.samples import as_pattern
 from tests.support.oracle import ROOT, Member, environment
 from tests.support.waiting import until
 
@@ -75,8 +76,8 @@ def test_tour_commands_print_their_documented_output(etcd: Member, tmp_path: Pat
         )
         assert done.returncode == 0, (command, done.stdout, done.stderr)
         if output:
-            pattern = ".*".join(map(re.escape, output.split("...")))  # `...` stands for any text within a line
-            assert re.fullmatch(pattern, done.stdout.rstrip("\n") + "\n"), f"{command} printed:\n{done.stdout}"
+            printed = done.stdout.rstrip("\n") + "\n"
+            assert re.fullmatch(as_pattern(output), printed), f"{command} printed:\n{printed}"
         else:
             assert done.stdout, command
     assert (tmp_path / "backup.db").exists()

@@ -42,6 +42,7 @@ from quorate.storage.bolt.page import MAX_KEY_SIZE
 from quorate.storage.defrag import RESERVED_BYTES as DEFRAG_RESERVED_BYTES
 from quorate.tls import verify
 from quorate.wire import client_table, traffic
+from tests.support.metrics import DECLARED, NAME
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs/reference/limits.md"
@@ -260,7 +261,6 @@ def test_every_limit_is_on_the_page_or_is_omitted_on_purpose() -> None:
 
 
 def test_page_names_only_existing_metrics() -> None:
-    named = set(re.findall(r"`((?:etcd|quorate|grpc|os|process)_\w+)`", PAGE.read_text()))
-    exported = "".join(path.read_text() for path in (ROOT / "src" / "quorate" / "http").glob("*.py"))
+    named = set(re.findall(f"`({NAME})`", PAGE.read_text()))
     assert named
-    assert [name for name in named if f'"{name}"' not in exported] == []
+    assert named - DECLARED == set()
