@@ -14,6 +14,7 @@ from tests.compat.etcdutl.comparison import Pair, quorate, run, upstream
 from tests.compat.interchange.visible import Client
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import records
+from tests.e2e.corruption.directories import bucket_flag
 from tests.support.oracle import upstream_release
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
@@ -213,6 +214,21 @@ BACKUPS = {
     "without v3": ["--with-v3=false"],
     "separate WAL directories": ["--wal-dir=log", "--backup-wal-dir=copied"],
 }
+
+
+@pytest.mark.parametrize("name", [b"key", b"members"])
+def test_a_bucket_that_has_lost_its_flag_is_not_copied(pair: Pair, data_dir_3_5: Path, name: bytes) -> None:
+    content = bytearray((data_dir_3_5 / "member/snap/db").read_bytes())
+    content[bucket_flag(bytes(content), name)] = 0
+    for folder in pair.folders.values():
+        copy_sparse(data_dir_3_5, folder / "data")
+    pair.put("data/member/snap/db", content)
+    assert upstream(pair.folders["upstream"], "defrag", "--data-dir=data").code != 0
+    for words in (["defrag"], ["backup", "--with-v3", "--backup-dir=b"]):
+        found = quorate(pair.folders["quorate"], *words, "--data-dir=data")
+        assert found.code == 1
+        assert f"{name!r} at the top level is not a bucket" in found.errors
+        assert (pair.folders["quorate"] / "data/member/snap/db").read_bytes() == content
 
 
 @pytest.mark.parametrize("flags", BACKUPS.values(), ids=list(BACKUPS))

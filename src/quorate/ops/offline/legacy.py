@@ -104,6 +104,7 @@ def _save_db(
     if with_v3:
         try:
             with reading(disk, source.db, log, wait=False) as (_, tx):
+                tx.check_top_level()
                 new = disk.open(target.db, create=True, mode=0o600)
                 try:
                     offset = 0

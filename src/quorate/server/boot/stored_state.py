@@ -46,8 +46,7 @@ def read_state(tx: ReadTx) -> StoredState:
 
 def check_loads(tx: ReadTx) -> None:
     """Read a whole database as a starting member does, and discard the result. Raises CorruptError."""
-    for name in schema.BUCKETS:
-        tx.bucket(name)
+    tx.check_top_level()
     view, leases = view_of(tx), LeaseTable(0)
     try:
         start = leases.load(view, b"", thresholds().lease_load_step)

@@ -137,6 +137,7 @@ class DenseCopy:
     """A copy in progress. After an error the caller must call `abort` and remove the file."""
 
     def __init__(self, source: ReadTx, disk: Disk, path: str) -> None:
+        source.check_top_level()  # the copy would lack the pages of such a bucket
         self._editor = Editor(source.pages, Freelist(bytearray(2)), 1, False)
         self._root = 0
         self._frames = [_Frame(b"", source.root, _Loader(self._editor))]

@@ -79,16 +79,20 @@ class ReadTx:
         return self.meta.high_water * self.meta.page_size
 
     def bucket(self, name: bytes) -> Tree | None:
-        """Return a top-level bucket. bbolt stores no plain values there, so one of that name raises CorruptError."""
+        """Return a top-level bucket."""
         found = self._buckets.get(name)
         if found is None:
             found = self.root.bucket(name)
             if found is not None:
                 self._buckets[name] = found
-            elif self.root.get(name) is not None:
-                offset = self.meta.root * self.meta.page_size
-                raise self.pages.fault(offset, f"{name!r} at the top level is not a bucket")
+            else:
+                self.check_top_level()
         return found
+
+    def check_top_level(self) -> None:
+        """Raise CorruptError for a plain value at the top level. bbolt stores none, so a bucket has lost its flag."""
+        for name, _ in self.root.range(b"", None, 1):
+            raise self.pages.fault(self.meta.root * self.meta.page_size, f"{name!r} at the top level is not a bucket")
 
     def buckets(self) -> Iterator[tuple[bytes, Tree]]:
         """Yield the top-level buckets by name."""
