@@ -279,8 +279,12 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
         b"confidential" in minio.client.get_object(Bucket=bucket, Key=name)["Body"].read() for name in before
     )
     succeeds("backup", "verify", url, f"--identity={key}")
+    (history,) = load_histories(open_store(url))
+    names = [each.name for each in history.snapshots]
+    needed = names[names.index(history.head.snapshot) :]  # the other agent may have taken a later one
     succeeds("backup", "prune", url, "--keep=all:0s")
-    assert sum("/snapshots/" in name for name in minio.keys(bucket)) == 1
+    assert [name.removeprefix("my backups/etcd/") for name in minio.keys(bucket) if "/snapshots/" in name] == needed
+    assert len(needed) < len(names)
     succeeds("backup", "verify", url, f"--identity={key}")
     succeeds("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
     assert keys_in(tmp_path / "restored", "quorate") == written
