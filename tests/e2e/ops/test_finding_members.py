@@ -53,7 +53,8 @@ def test_doctor_names_the_log_line_of_different_initial_clusters() -> None:
         second.initial_cluster += f",m3=http://127.0.0.1:{free_port()}"
         for each in (first, second):
             each.start(wait=False)
-        until(lambda: "cluster ID mismatch" in first.log(), 30, first.log_tail)
+        # A member that finds the other already running waits, and is then the only one that logs the reason.
+        until(lambda: "cluster ID mismatch" in first.log() + second.log(), 30, first.log_tail)
         error = fails("doctor", f"--endpoints={first.endpoint}", "--command-timeout=1s", "--dial-timeout=1s")
         assert "`cluster ID mismatch` to different --initial-cluster lists" in error
 
