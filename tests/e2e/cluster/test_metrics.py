@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, METRICS
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
@@ -63,7 +64,7 @@ MIXIN = [
 CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
 # A member exports these only with --backup-url, --audit-log or TLS.
 OPTIONAL = {
-    *(name for name in DECLARED if name.startswith("quorate_backup_")),
+    *(name for _, name, _, _ in METRICS),
     *AUDIT_FAMILIES,
     *(f"quorate_certificate_not_{end}_timestamp_seconds" for end in ("before", "after")),
 }
@@ -107,13 +108,14 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
     expressions = [each for each in dashboard() + alerts() if "quorate_prefix_growth_bytes" not in each]
     assert len(expressions) > 40
     for expression in expressions:
-        absent = {one.partition("[")[0] for one in missing(expression, scraped)}  # each is `name[matchers]`
-        assert absent <= {"alarm_type", *CREATED_ON_DEMAND, *OPTIONAL}, expression
+        absent = set(missing(expression, scraped)) - {"alarm_type"}  # a label; a metric is `name[matchers]`
+        assert {one.partition("[")[0] for one in absent} <= {*CREATED_ON_DEMAND, *OPTIONAL}, expression
 
 
 def exported(running: Cluster) -> set[str]:
     """Return the metrics that a cluster exports, and those that it would with other settings or after an event."""
-    return {*merged(running.running()), *OPTIONAL, *(name for name in DECLARED if name.startswith(AFTER_EVENTS))}
+    after_events = (name for name in DECLARED if name.startswith(AFTER_EVENTS))
+    return {*merged(running.running()), *OPTIONAL, IDENTITY_WITHOUT_RECIPIENT, *after_events}
 
 
 def test_declared_quorate_metrics_are_exported(quorate: Cluster) -> None:

@@ -42,7 +42,7 @@ from quorate.storage.bolt.page import MAX_KEY_SIZE
 from quorate.storage.defrag import RESERVED_BYTES as DEFRAG_RESERVED_BYTES
 from quorate.tls import verify
 from quorate.wire import client_table, traffic
-from tests.support.metrics import DECLARED, NAME
+from tests.support.metrics import DECLARED
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs/reference/limits.md"
@@ -261,6 +261,6 @@ def test_every_limit_is_on_the_page_or_is_omitted_on_purpose() -> None:
 
 
 def test_page_names_only_existing_metrics() -> None:
-    named = set(re.findall(f"`({NAME})`", PAGE.read_text()))
+    named = set(re.findall(r"`((?:etcd|quorate|grpc|os|process|go)_\w+)`", PAGE.read_text()))
     assert named
     assert named - DECLARED == set()
