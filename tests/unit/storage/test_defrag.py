@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.errors import CorruptError
 from quorate.interfaces import File, Log
 from quorate.runtime.disk import OsDisk
 from quorate.sched.thresholds import thresholds
@@ -17,6 +18,7 @@ from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.defrag import RESERVED_BYTES, WRITEBACK_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
+from tests.e2e.corruption.directories import bucket_flag
 from tests.support.backend import LOG, check, committed, dump, rev, start, view_of
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
@@ -415,6 +417,27 @@ def test_io_error_while_replacing_the_database_file_is_fatal(kind: str) -> None:
     backend.append_revision(rev(9999), b"x")
     loop.advance(10**9)
     assert disk.operations == operations
+
+
+def test_defrag_keeps_the_file_if_a_bucket_has_lost_its_flag() -> None:
+    disk, loop = SimDisk(), FakeLoop(on_fatal="continue")
+    backend = fragmented(disk, loop)
+    backend.create_bucket(b"other")
+    backend.put(b"other", b"k", b"v")
+    committed(backend, loop)
+    backend.close()
+    file = disk.open("d/db")
+    file.write_at(b"\0", bucket_flag(disk.content("d/db"), b"other"))
+    file.close()
+    backend = Backend(loop, disk, "d/db", LOG)
+    before = disk.content("d/db")
+    outcome: list[Exception | None] = []
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: outcome or loop.fatal_error)
+    assert isinstance(loop.fatal_error, CorruptError)
+    assert "b'other' at the top level is not a bucket" in str(loop.fatal_error)
+    assert disk.content("d/db") == before
+    assert disk.list_dir("d") == ["db"]
 
 
 @pytest.mark.parametrize("steps", range(22))
