@@ -283,7 +283,8 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     names = [each.name for each in history.snapshots]
     needed = names[names.index(history.head.snapshot) :]  # the other agent may have taken a later one
     succeeds("backup", "prune", url, "--keep=all:0s")
-    assert [name.removeprefix("my backups/etcd/") for name in minio.keys(bucket) if "/snapshots/" in name] == needed
+    kept = {name.removeprefix("my backups/etcd/") for name in minio.keys(bucket) if "/snapshots/" in name}
+    assert kept == set(needed)
     assert len(needed) < len(names)
     succeeds("backup", "verify", url, f"--identity={key}")
     succeeds("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
