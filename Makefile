@@ -7,7 +7,7 @@ ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38/kube-scheduler
 KWOK := $(CACHE)/kwok-0.8.0
-LAST_RELEASE := 859fd1ee
+LAST_RELEASE := 949903c8
 NEWEST := 3.15
 USE_WHEEL := $(filter 1,$(WHEEL))
 unexport WHEEL  # tests run make in copies of the checkout

@@ -17,7 +17,7 @@ from tests.support.rpc import Client
 
 pytestmark = pytest.mark.process
 
-RELEASES = ["069af7c", "d2785e6b", "fe48961a", "a8f09e4a", "6c148f4f", "b428a36a", "83c3ee77", "859fd1ee"]
+RELEASES = ["069af7c", "d2785e6b", "fe48961a", "a8f09e4a", "6c148f4f", "b428a36a", "83c3ee77", "859fd1ee", "949903c8"]
 
 
 @pytest.fixture(scope="module", params=RELEASES)
