@@ -426,9 +426,7 @@ def test_defrag_keeps_the_file_if_a_bucket_has_lost_its_flag() -> None:
     backend.put(b"other", b"k", b"v")
     committed(backend, loop)
     backend.close()
-    file = disk.open("d/db")
-    file.write_at(b"\0", bucket_flag(disk.content("d/db"), b"other"))
-    file.close()
+    disk.flip("d/db", bucket_flag(disk.content("d/db"), b"other"))
     backend = Backend(loop, disk, "d/db", LOG)
     before = disk.content("d/db")
     outcome: list[Exception | None] = []
