@@ -1,6 +1,9 @@
 module real
 
-go 1.26.0
+go 1.27.0
+
+// The defaults of the Go version that etcd 3.7.4 is released with.
+godebug default=go1.26
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3
