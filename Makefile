@@ -20,12 +20,16 @@ PYTEST := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" $(BIN)/python -m pytest --tier=re
 CHECKOUT_URL := file://$(subst $() ,%20,$(CURDIR))
 LOCKED := PIP_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock" PIP_BUILD_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock"
 
+# etcd is released with Go 1.26, whose JSON package words its errors differently from that of Go 1.27.
+# The tests' own Go programs inherit this, so that they share the build cache.
+export GOEXPERIMENT := nojsonv2
+
 # All checkouts share their compiled objects.
 export QUORATE_OBJECT_CACHE ?= $(CACHE)/objects
 
 # The formatter of the console's JavaScript is optional, except in CI.
 # Without the paths it would also scan build/, and fail when a running build deletes a folder there.
-BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format biome.json src/quorate/console/static
+BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.13 format biome.json src/quorate/console/static
 ifeq ($(shell command -v npx)$(QUORATE_STRICT_SKIPS),)
 BIOME := @echo "Node.js is not installed; skipping:" $(BIOME)
 endif
@@ -349,10 +353,10 @@ docs: .venv/.dev ## The generated pages, the package diagram and the home page's
 
 lock: .venv/.base ## requirements.lock and the image's hashes; ARGS=--upgrade takes the newest versions that pyproject.toml allows
 	$(BIN)/python tools/requirements.py lock | xargs $(BIN)/pip install -q --disable-pip-version-check
-	$(BIN)/uv pip compile -q $(ARGS) pyproject.toml -o requirements.lock --universal --python-version 3.11 --all-extras \
+	$(BIN)/uv pip compile -q $(ARGS) pyproject.toml -o requirements.lock --universal --all-extras \
 	  --group compile --group dev --group site --no-annotate --custom-compile-command "make lock"
 	echo setuptools | $(BIN)/uv pip compile -q $(ARGS) - pyproject.toml -o deploy/container/requirements.txt -c requirements.lock \
-	  --universal --python-version 3.11 --all-extras --group compile --generate-hashes --no-annotate \
+	  --universal --all-extras --group compile --generate-hashes --no-annotate \
 	  --custom-compile-command "make lock"
 
 proto: .venv/.dev ## The protobuf modules
@@ -464,8 +468,8 @@ $(CACHE)/suites-3.7.4:
 	cp -r --no-preserve=mode "$$(go list -C tests/upstream/suites -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" $@.new
 	mv $@.new $@
 
-# This takes about 10 minutes on two cores. Kubernetes needs a newer Go than etcd, which the go command downloads.
-$(KUBERNETES): export GOTOOLCHAIN = go1.27.3
+# This takes about 10 minutes on two cores.
+$(KUBERNETES): GOEXPERIMENT :=
 $(CACHE)/kubernetes-%/kube-scheduler:
 	rm -rf $(@D) $(@D).new
 	version=$$(go list -C tests/upstream/kubernetes-$* -m -f '{{.Version}}' k8s.io/kubernetes) && \
