@@ -27,13 +27,16 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return (self._world.now_us - self._begun_us) / SECOND
 
     def run_until_idle(self):
-        """Run all that is ready. A callback of another loop may call this."""
+        """Run all that is ready. A callback or a task of another loop may call this."""
         outer = asyncio._get_running_loop()
+        task = outer and asyncio.tasks._swap_current_task(outer, None)  # a thread has only one current task
         asyncio._set_running_loop(None)
         try:
             self.run_forever()
         finally:
             asyncio._set_running_loop(outer)
+            if task:
+                asyncio.tasks._swap_current_task(outer, task)
         assert not self._bugs, f"the event loop has caught {self._bugs}"
 
     def select(self, timeout_s):

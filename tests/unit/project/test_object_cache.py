@@ -74,9 +74,10 @@ def test_checkout_at_another_path_gets_the_object_without_compiling(folder, monk
 
 
 def test_debug_information_names_the_right_checkout(folder, monkeypatch, tmp_path):
-    build(folder, "-g")
+    flags = ("-g", "-gz=none")  # uncompressed, so that the path can be found
+    build(folder, *flags)
     monkeypatch.chdir(shutil.copytree(".", tmp_path / "another checkout"))
-    hit, content = build(folder, "-g")
+    hit, content = build(folder, *flags)
     assert not hit
     assert os.getcwdb() in content
 
