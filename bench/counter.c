@@ -15,8 +15,8 @@ static void add_to_count(IRSB *block, ULong instructions) {
 }
 
 // Copies a block of the program, and updates the count before each of its exits.
-static IRSB *instrument(VgCallbackClosure *closure, IRSB *original, const VexGuestLayout *layout,
-                        const VexGuestExtents *extents, const VexArchInfo *host, IRType guest_word, IRType host_word) {
+static IRSB *instrument(VgCallbackClosure *, IRSB *original, const VexGuestLayout *, const VexGuestExtents *,
+                        const VexArchInfo *, IRType, IRType) {
     IRSB *block = deepCopyIRSBExceptStmts(original);
     ULong pending = 0;
     for (Int i = 0; i < original->stmts_used; i++) {
@@ -32,11 +32,11 @@ static IRSB *instrument(VgCallbackClosure *closure, IRSB *original, const VexGue
     return block;
 }
 
-static void start(void) {}
+static void start() {}
 
-static void finish(Int status) {}
+static void finish(Int) {}
 
-static void declare(void) {
+static void declare() {
     VG_(details_name)("counter");
     VG_(details_description)("an instruction counter");
     VG_(details_copyright_author)("Part of Quorate's benchmarks");

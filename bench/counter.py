@@ -29,7 +29,9 @@ class InstructionCounter:
         names = ("arch", "valt_load_address")
         arch, address = (output_of("pkg-config", f"--variable={name}", "valgrind") for name in names)
         self._tool = folder / f"counter-{arch}-linux"
-        flags = f"-O2 -fno-stack-protector -DVGO_linux -DVGA_{arch} -DVGP_{arch}_linux -static -nostdlib -u _start"
+        flags = (
+            f"-std=c23 -O2 -fno-stack-protector -DVGO_linux -DVGA_{arch} -DVGP_{arch}_linux -static -nostdlib -u _start"
+        )
         flags += f" -Wl,-Ttext-segment={address} {output_of('pkg-config', '--cflags', '--libs', 'valgrind')}"
         output_of("gcc", "-o", self._tool, Path(__file__).with_suffix(".c"), *flags.split())
         self._address = int(re.findall(r"(\w+) B instruction_count", output_of("nm", self._tool))[0], 16)
