@@ -79,7 +79,7 @@ class ObjectCache:
             os.utime(entry)
         try:
             return zlib.decompress(entry.read_bytes(), GZIP)
-        except (OSError, zlib.error):
+        except OSError, zlib.error:
             return None
 
     def store(self, key: str, content: bytes) -> None:

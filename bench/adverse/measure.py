@@ -157,7 +157,7 @@ def measure(testbed: Testbed, condition: Condition, executable: str, seconds: fl
     with prepared_cluster(testbed, condition, [executable] * 3) as cluster, Usage(cluster.members) as usage:
         try:
             sample = start_and_load(cluster, condition, seconds, usage)
-        except (BenchmarkError, RuntimeError, AssertionError, OSError):
+        except BenchmarkError, RuntimeError, AssertionError, OSError:
             if not any(member.process and member.process.poll() == -signal.SIGKILL for member in cluster.members):
                 raise
             sample = {"rate": 0}  # a kill before the load is a result

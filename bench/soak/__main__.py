@@ -88,7 +88,7 @@ def sample(name: str, process: psutil.Process, requests: int, seconds: float) ->
         status = dict(line.split(":", 1) for line in Path(f"/proc/{process.pid}/status").read_text().splitlines())
         anonymous = sum(int(status[field].split()[0]) for field in ("RssAnon", "VmSwap")) * 1024
         return Sample(name, requests, round(seconds, 1), anonymous, process.num_fds(), int(status["Threads"]))
-    except (OSError, KeyError, psutil.Error):
+    except OSError, KeyError, psutil.Error:
         raise BenchmarkError(f"{name} has exited") from None
 
 

@@ -43,7 +43,7 @@ class Node:
         try:
             parent = int((self.disk / "pid").read_text())
             return int(Path(f"/proc/{parent}/task/{parent}/children").read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def path(self, path: str) -> Path:

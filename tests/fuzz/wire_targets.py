@@ -180,7 +180,7 @@ def header_blocks(data: bytes) -> None:
             text = error.text
         try:
             expected = [(bytes(name), bytes(value)) for name, value in reference.decode(block, raw=True)]
-        except (hpack.HPACKError, UnicodeDecodeError):
+        except hpack.HPACKError, UnicodeDecodeError:
             pass
         if expected is None or found is None:
             assert found is None, "Quorate accepts input that the library rejects"

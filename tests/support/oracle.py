@@ -258,7 +258,7 @@ class Member:
                 raise RuntimeError(f"{self.kind} etcd exited with {self.process.returncode}: {self.log_tail()}")
             try:
                 return b'"health":"true"' in self.get(self.health_path, 2)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
         until(healthy, timeout, lambda: f"{self.kind} etcd is not healthy: {self.log_tail()}")

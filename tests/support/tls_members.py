@@ -59,7 +59,7 @@ def served(port: int, context: ssl.SSLContext) -> bool:
     """Return whether a client with this SSL context gets an HTTP response."""
     try:
         return https_get(port, "/version", context)[0] in (200, 404)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

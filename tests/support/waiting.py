@@ -51,5 +51,5 @@ def pause(pid: int) -> None:
 def _is_stopped(thread: Path) -> bool:
     try:
         return (thread / "stat").read_text().rpartition(")")[2].split()[0] == "T"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True  # the thread has exited

@@ -100,7 +100,7 @@ def count(path: bytes, request: bytes, response: bytes | None) -> dict[str, obje
     try:
         asked = types[0].FromString(request)
         answered = types[1].FromString(_without_list(response or b"", types[2]))
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         return _numbers(-1, -1, -1, -1, "")
     requests, request_size, responses = 0, len(request), 0
     if isinstance(answered, pb.RangeResponse):

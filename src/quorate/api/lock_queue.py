@@ -113,7 +113,7 @@ class LockQueue:
         yield grant
         try:
             return (yield from self._wait(call, name + b"/", grant.response.ID, value, gone))
-        except (RpcError, Abandoned):
+        except RpcError, Abandoned:
             self._clean(call, partial(self._revoke, call, grant.response.ID))
             raise
 
@@ -125,7 +125,7 @@ class LockQueue:
         state.users += 1
         try:
             entry = yield from self._reach_head(call, prefix, state, value, gone)
-        except (RpcError, Abandoned):
+        except RpcError, Abandoned:
             self._leave(call, state)
             raise
         state.not_granted = 0

@@ -106,7 +106,7 @@ class JwtTokens(Tokens):
             if not self._algorithm.verify(parts[0] + b"." + parts[1], self._verifier, signature):
                 return None
             return _read_claims(json.loads(decode_raw_url(parts[1])))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
 

@@ -142,7 +142,7 @@ class Names:
         for each in _names_to_try(name, resolver):
             try:
                 return resolver.resolve(each, kind)
-            except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+            except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
                 reason = "no such host"
             except dns.exception.Timeout:
                 reason = "i/o timeout"
@@ -163,7 +163,7 @@ class Names:
             try:
                 with open(RESOLV_CONF, errors="replace") as file:
                     resolver.read_resolv_conf(io.StringIO("".join(filter(_is_usable, file))))
-            except (OSError, dns.resolver.NoResolverConfiguration):
+            except OSError, dns.resolver.NoResolverConfiguration:
                 resolver.nameservers = ["127.0.0.1"]
         resolver.timeout = QUERY_TIMEOUT_S
         resolver.lifetime = LOOKUP_TIMEOUT_S

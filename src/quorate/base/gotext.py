@@ -104,7 +104,7 @@ def scan_quoted(text: str) -> tuple[bytes, str] | None:
             if len(digits) != size or digits.strip("0123456789abcdefABCDEF") or digits[:2] in ("0x", "0X"):
                 return None
             out += bytes([code]) if kind == "x" or base == 8 else chr(code).encode()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
         at = start + size
     return None

@@ -143,7 +143,7 @@ def _claim(descriptor: int) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise
-    except (OSError, ImportError):
+    except OSError, ImportError:
         pass  # a file system without locks, or Windows
 
 

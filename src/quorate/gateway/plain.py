@@ -33,7 +33,7 @@ def read_plain(kind: type[Message], data: bytearray) -> Message | None:
             return None
         members, end = _PARSER.raw_decode(text)
         _fill(message, members, 0)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return message if end == len(text) else None
 

@@ -91,7 +91,7 @@ def add_log_level(mux: Mux, server: Server, set_level: Callable[[str], None]) ->
         try:
             body = json.loads(request.body)
             wanted = {str(name).lower(): value for name, value in body.items()}.get("level", "")
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             reply(_message(400, "Invalid json body"))
             return
         level = _OLD_LEVELS.get(str(wanted).lower(), str(wanted).lower())

@@ -64,7 +64,7 @@ class Probing:
         self._rtt_ns = (7 * (self._rtt_ns or rtt_ns) + rtt_ns) // 8
         try:
             then_s = datetime.fromisoformat(json.loads(body)["Now"]).timestamp()
-        except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except ValueError, KeyError, TypeError, OverflowError, RecursionError:
             self._drift_ns = 0  # the response has no valid time
         else:
             self._drift_ns = self._loop.time_ns() - int(then_s * SECOND) - self._rtt_ns // 2

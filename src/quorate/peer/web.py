@@ -188,7 +188,7 @@ class PeerWeb(PeerRoutes):
             asked = fields.get("revision", 0)
             if not isinstance(asked, int) or isinstance(asked, bool):
                 raise TypeError("revision")
-        except (ValueError, AttributeError, TypeError, RecursionError):
+        except ValueError, AttributeError, TypeError, RecursionError:
             reply.error(400, "error unmarshalling request")
             return
 

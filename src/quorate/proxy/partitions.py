@@ -68,7 +68,7 @@ class Partitions:
         try:
             async with self._leader_stream(target):
                 return True
-        except (OSError, RpcError):
+        except OSError, RpcError:
             return False
 
     @asynccontextmanager

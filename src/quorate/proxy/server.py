@@ -198,5 +198,5 @@ async def _sync(cluster: Client, channel: Channel, interval_s: float, log: ZapLo
             if urls and urls != known:
                 known = urls
                 log.info(_CALLER, "updated endpoints from the member list", endpoints=urls)
-        except (EtcdError, ValueError):
+        except EtcdError, ValueError:
             continue

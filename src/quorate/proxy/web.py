@@ -116,7 +116,7 @@ async def _read_and_watch(client: Client | None) -> str:
     try:
         async with asyncio.timeout(WATCH_S):
             await watcher.ready()
-    except (TimeoutError, EtcdError):
+    except TimeoutError, EtcdError:
         return "WATCH TIMEOUT"
     finally:
         await watcher.close()

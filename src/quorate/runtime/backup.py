@@ -221,7 +221,7 @@ class BackupAgent(Child):
             return
         try:
             await self._aio.connect_accepted_socket(self._listener.protocol, sock)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             sock.close()
 
     def _handle(self, line: bytes) -> None:

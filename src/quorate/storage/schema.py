@@ -91,7 +91,7 @@ def decode_learners(value: bytes | None) -> list[int]:
     """Return the learners of a stored configuration; none if it is absent or malformed, because etcd never reads it."""
     try:
         return [int(each) for each in json.loads(value or b"")["learners"]]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return []
 
 

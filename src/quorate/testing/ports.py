@@ -72,7 +72,7 @@ def _lock(port: int, operation: int) -> bool:
         descriptor = _lock_file()
         try:
             fcntl.lockf(descriptor, operation, 1, port)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
     return True
 

@@ -10,5 +10,5 @@ try:
 
     load_der_private_key = openssl.keys.load_der_private_key
     load_der_public_key = openssl.keys.load_der_public_key
-except (ImportError, AttributeError):  # these names are private, and the client's wheel allows any later version
+except ImportError, AttributeError:  # these names are private, and the client's wheel allows any later version
     from cryptography.hazmat.primitives.serialization import load_der_private_key, load_der_public_key

@@ -144,7 +144,7 @@ class KeyPair:
         self.certificate = Certificate(self._chain[0])
         try:
             public = load_der_public_key(self.certificate.public_key)
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             raise TlsError("tls: unknown public key algorithm") from None
         if type(public) is not type(self.key.public_key()):
             raise TlsError("tls: private key type does not match public key type")
@@ -245,7 +245,7 @@ def _parse_key(content: bytes) -> PrivateKey:
     # which take longer than a whole etcdctl command, are skipped.
     try:
         key = load_der_private_key(content, None, unsafe_skip_rsa_key_validation=True)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise TlsError("tls: failed to parse private key") from None
     if not isinstance(key, PrivateKey):
         raise TlsError("tls: found unknown private key type in PKCS#8 wrapping")

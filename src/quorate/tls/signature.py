@@ -49,7 +49,7 @@ def signature_problem(child: Certificate, parent: Certificate) -> str:
         if parent.key_algorithm == RSA:
             return "crypto/rsa: verification error"
         return f"x509: {'ECDSA' if parent.key_algorithm == ECDSA else 'Ed25519'} verification failure"
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return _UNSUPPORTED
 
 

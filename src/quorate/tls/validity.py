@@ -59,7 +59,7 @@ def _certificates_in(path: str) -> list[Certificate]:
 
     try:
         return certificates_in(read_file(path))
-    except (OSError, TlsError):
+    except OSError, TlsError:
         return []
 
 

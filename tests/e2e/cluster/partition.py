@@ -81,7 +81,7 @@ class Network:
             self._tasks.add(task)
             try:
                 await self._serve(Link(task, writer.get_extra_info("peername")[1], member), reader, writer)
-            except (OSError, asyncio.CancelledError):
+            except OSError, asyncio.CancelledError:
                 pass
             finally:
                 writer.close()

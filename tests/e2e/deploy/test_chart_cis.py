@@ -68,7 +68,7 @@ def is_served(port, ca, pair):
         try:
             connection.request("GET", "/version")
             return "etcdserver" in json.load(connection.getresponse())
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
 

@@ -231,6 +231,6 @@ def test_server_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
             try:
                 dial(context, case.pki.host, Peer(server))
                 results.append(ACCEPTED)
-            except (ssl.SSLError, TlsError):
+            except ssl.SSLError, TlsError:
                 results.append("rejected")
         check_same(made, expected, results)

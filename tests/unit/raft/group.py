@@ -97,7 +97,7 @@ class Group:
             self.delivered.append(message)
             try:
                 self.members[message.to].node.step(message)
-            except (ProposalDropped, StepError):
+            except ProposalDropped, StepError:
                 pass
 
     def elect(self, id: int) -> None:

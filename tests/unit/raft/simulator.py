@@ -287,7 +287,7 @@ class Simulation:
             return
         try:
             to.node.step(message)
-        except (ProposalDropped, StepError):
+        except ProposalDropped, StepError:
             pass
         if message.type == MSG_SNAP and sender.running:
             self.snapshots += 1

@@ -1037,7 +1037,7 @@ def test_random_messages_never_violate_log_invariants(role: int, seed: int) -> N
     for _ in range(60):
         try:
             member.step(random_message(rng, member))
-        except (StepError, ProposalDropped):
+        except StepError, ProposalDropped:
             continue
         except CorruptError as error:
             assert re.search("tocommit|conflict with committed|conf change", error.text)  # noqa: PT017

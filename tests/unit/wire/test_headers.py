@@ -63,7 +63,7 @@ def test_decoder_agrees_with_hpack_library_on_arbitrary_bytes(blocks):
             return
         try:
             expected = pairs(reference.decode(block, raw=True))
-        except (hpack.HPACKError, IndexError):
+        except hpack.HPACKError, IndexError:
             with pytest.raises(Http2Error):
                 decoder.decode(block)
             return

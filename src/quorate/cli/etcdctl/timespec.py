@@ -96,7 +96,7 @@ def parse_time_flag(name: str, text: str, now: datetime, exact: bool = False) ->
         return parse_when(text, now, exact)
     except AmbiguousTimeError as error:
         raise bad_args(f"invalid --{name} {text!r}: {error}") from None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise bad_args(f"invalid --{name} {text!r}: expected a time such as {FORMS}") from None
 
 

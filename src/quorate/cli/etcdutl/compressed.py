@@ -100,7 +100,7 @@ def _open_in_zip(path: str, source: IO[bytes]) -> IO[bytes]:
             with archive.open(entry) as file:
                 if file.read(20)[16:] == _BOLT_MAGIC:
                     found.append(entry)
-    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError):
+    except zipfile.BadZipFile, zlib.error, EOFError, ValueError:
         raise CorruptError(path, source.tell(), "the zip-compressed file is truncated or corrupt") from None
     except RuntimeError:
         raise BackupError(

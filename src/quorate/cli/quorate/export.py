@@ -134,7 +134,7 @@ def _output() -> Iterator[BinaryIO]:
     try:
         with open(number, "wb", closefd=False) as file:
             yield file
-    except (BrokenPipeError, EtcdError):  # a DeadlineError is an OSError too
+    except BrokenPipeError, EtcdError:  # a DeadlineError is an OSError too
         raise
     except OSError as error:
         raise ExitError(ERROR, f"cannot write the export: {errors.reason_of(error)}") from None

@@ -53,7 +53,7 @@ def parse_recipients(texts: Sequence[str]) -> list[str]:
             recipient = age.x25519.Recipient.from_str(text)
             age.encrypt(b"", [recipient])
             found.add(str(recipient))
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             raise
         except BaseException:  # pyrage parses a key that is all zeros, and then panics, which is no Exception
             raise ArchiveError(

@@ -223,7 +223,7 @@ def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
         outer = json.loads(content)
         version, data = outer["format"], outer["data"]
         intact = isinstance(data, dict) and _wrap(version, data) == content
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         intact = False
     if not intact:
         raise DamagedError(name, "is corrupt: SHA-256 checksum mismatch")

@@ -358,7 +358,7 @@ class BucketStore(Store):
     def _accessing(self, action: str, name: str) -> Iterator[None]:
         try:
             yield
-        except (KeyboardInterrupt, SystemExit, GeneratorExit):
+        except KeyboardInterrupt, SystemExit, GeneratorExit:
             raise
         except BaseException as error:  # obstore also raises built-in exceptions, and a Rust panic is no Exception
             if isinstance(error, ArithmeticError | AssertionError | AttributeError | LookupError | TypeError):

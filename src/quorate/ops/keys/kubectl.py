@@ -27,7 +27,7 @@ def as_shown(found: Any, revision: int = 0) -> Any:
     change = _CHANGES.get((shown["apiVersion"], shown["kind"]))
     try:
         return shown if change is None else change(shown)
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         return shown  # required fields are missing, so no API server wrote it
 
 

@@ -229,5 +229,5 @@ def _renewed(pair: KeyValue) -> float | None:
     try:
         when = read_value(pair.value)["spec"]["renewTime"]
         return datetime.fromisoformat(when).timestamp()
-    except (UnreadableError, KeyError, TypeError, ValueError):
+    except UnreadableError, KeyError, TypeError, ValueError:
         return None

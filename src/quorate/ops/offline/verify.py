@@ -217,7 +217,7 @@ def _is_old_wal(disk: Disk, paths: Paths, index: int, known: list[WalSnapshot]) 
         if not has_data or len(members) != index:
             return False
         return is_old_wal(members, index, known)
-    except (CorruptError, ValueError):
+    except CorruptError, ValueError:
         return False  # the other checks have reported it
 
 

@@ -31,7 +31,7 @@ async def scrape_member(access: Access, endpoint: str, member_id: int, path: str
     """Like `scrape`. If the endpoint serves only gRPC, use that of `access.metrics_urls` which has the member's ID."""
     try:
         found = await scrape(access.target(endpoint), access.tls, path)
-    except (ValueError, ssl.SSLError, ConnectionResetError):
+    except ValueError, ssl.SSLError, ConnectionResetError:
         if other := await _scrape_listed(access, member_id, path):
             return other
         raise

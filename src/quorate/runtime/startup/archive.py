@@ -59,7 +59,7 @@ def read_result(process: subprocess.Popen[bytes], log_line: Callable[[bytes], ob
         try:
             fields = json.loads(line)["result"]
             result = Result(fields["backup"], fields["error"])
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             log_line(line)
     status = process.wait()
     return result or Result(error=f"the process that reads the archive exited with status {status} and no result")

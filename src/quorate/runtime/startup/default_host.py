@@ -31,5 +31,5 @@ def default_host() -> str:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             request = struct.pack("256s", name.encode()[:15])
             return socket.inet_ntoa(fcntl.ioctl(probe, _SIOCGIFADDR, request)[20:24])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""

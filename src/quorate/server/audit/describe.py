@@ -137,7 +137,7 @@ def describe_change(change: ConfChange) -> tuple[str, str]:
     try:
         member, promotes = parse_member_json(change.context or b"")
         urls = member.peer_urls
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         promotes, urls = False, []
     method = "MemberUpdate" if change.type == UPDATE_NODE else "MemberPromote" if promotes else "MemberAdd"
     return method, member_target(change.node_id, urls, change.type == ADD_LEARNER_NODE)

@@ -128,7 +128,7 @@ class Origins:
             try:
                 found = AuditOrigin.FromString(encoded)
                 client, cert = found.client.decode(), found.cert.decode("utf-8", "surrogatepass")
-            except (DecodeError, UnicodeDecodeError):
+            except DecodeError, UnicodeDecodeError:
                 return self.unknown
             self._expire(len(self._by_header))
             origin = self._by_header[encoded] = Origin(found.member, client, cert, found.internal)

@@ -296,5 +296,5 @@ def _cluster_version(answer: Answer | None) -> Version | None:
         return None
     try:
         return parse_version(str(json.loads(answer.body)["etcdcluster"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None

@@ -88,7 +88,7 @@ def replay_start(disk: Disk, snap_dir: str, wal_dir: str, tx: ReadTx, records: l
 def _has_snap_file(disk: Disk, snap_dir: str, record: WalSnapshot) -> bool:
     try:
         decode_snap(disk.read(f"{snap_dir}/{snap_name(record.term, record.index)}"))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return False
     return True
 

@@ -17,7 +17,7 @@ def read_owner(disk: Disk, snap_dir: str) -> tuple[int, int, str]:
     """Return the cluster ID, member ID and history ID in the file, or (0, 0, "") if it is missing or corrupt."""
     try:
         cluster_id, member_id = (int(word, 16) for word in disk.read(f"{snap_dir}/{HISTORY_FILE}").split()[:2])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0, ""
     history = IdFile(disk, snap_dir, cluster_id, member_id).read()
     return (cluster_id, member_id, history) if history else (0, 0, "")

@@ -53,7 +53,7 @@ def read_hash(member_id: int, status: int, body: bytes) -> PeerHash:
         fields = json.loads(body)
         rev, found = fields["header"].get("revision", 0), fields.get("hash", 0)
         compact_rev = fields.get("compact_revision", 0)
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return PeerHash(member_id, "malformed response")
     if not (isinstance(rev, int) and isinstance(found, int) and isinstance(compact_rev, int)):
         return PeerHash(member_id, "malformed response")

@@ -106,7 +106,7 @@ class _Keys:
                 where = f"({found.get('cause', '')}) [{found.get('index', 0)}]"
                 raise _KeysError(code, f"{code}: {found.get('message', '')} {where}")
             return dict(found["node"]), int(headers.get("X-Etcd-Index") or 0)
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise DiscoveryError("discovery: bad discovery endpoint") from None
 
 

@@ -51,5 +51,5 @@ def _is_secret(value: bytes | None) -> bool:
         return False
     try:
         return json.loads(value)["kind"] in _SECRET_KINDS
-    except (ValueError, RecursionError, LookupError, TypeError):
+    except ValueError, RecursionError, LookupError, TypeError:
         return True

@@ -178,7 +178,7 @@ class Live:
                 Slow(parse_duration(each["took"]) / 1e9, _local(each["at"]), member.name, each["step"])
                 for each in steps
             ]
-        except (OSError, ValueError, FlagValueError, KeyError, TypeError, AttributeError):
+        except OSError, ValueError, FlagValueError, KeyError, TypeError, AttributeError:
             return []
 
     # -- Drawing

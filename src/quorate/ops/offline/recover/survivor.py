@@ -105,7 +105,7 @@ def inspect(disk: Disk, host: str, data_dir: str, wal_dir: str = "", peer_urls: 
     paths = Paths(data_dir, wal_dir)
     try:
         disk.mode(paths.member)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise BackupError(f"{data_dir} is not the data directory of a member: {paths.member} does not exist") from None
     if not wal_dir and not disk.exists(paths.wal):
         raise BackupError(
