@@ -30,6 +30,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,7 +39,6 @@ import uvloop
 
 from bench.backup import ENVIRONMENT, PATIENCE_S, QUORATE, put_all, show
 from bench.memory_s3 import MemoryS3
-from quorate.base.snapshot_file import import_zstd
 from quorate.client import BlockingClient
 from quorate.ops.backup.agent.upkeep import SURVEYED_PER_S
 from quorate.proto import rpc_pb2 as pb
@@ -65,7 +65,6 @@ class Builder:
         header = client.put(KEY, VALUE).header
         self._history = f"0001-{header.cluster_id:016x}"
         self._created = self.revision = header.revision
-        self._zstd = import_zstd()
 
     def build(self, segments: int) -> None:
         """Write the archive, which ends now."""
@@ -122,7 +121,7 @@ class Builder:
         return self._store(f"changes/{revision:019}-{revision:019}-{stamp}-{stamp}", "log", content, time_s)
 
     def _store(self, stem: str, suffix: str, content: bytes, time_s: int) -> str:
-        stored = pyrage.encrypt(self._zstd.compress(content), [self.recipient])
+        stored = pyrage.encrypt(zstd.compress(content), [self.recipient])
         name = f"{self._history}/{stem}-{WRITER}-{hashlib.sha256(stored).hexdigest()[:16]}.{suffix}.zst.age"
         self._bucket.put(f"etcd/{name}", stored, time_s)
         return name

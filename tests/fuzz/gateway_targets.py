@@ -136,7 +136,7 @@ def draw_path(rng: random.Random) -> bytes:
 @target(_seeds(draw_path))
 def http_path(data: bytes) -> None:
     """A cleaned path is that of `normpath`, but keeps its trailing slash."""
-    path = data.decode("latin-1").replace("\0", "")  # not valid in a request; Python 3.11.4 cuts the path there
+    path = data.decode("latin-1")
     expected = posixpath.normpath("/./" + path)
     assert clean(path) == (expected.rstrip("/") + "/" if path.endswith("/") else expected)
 

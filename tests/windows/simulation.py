@@ -1,4 +1,4 @@
-"""A pytest plugin that hides from a Linux process what Windows' Python 3.11 lacks, and receives data as it does."""
+"""A pytest plugin that hides from a Linux process what Python lacks on Windows."""
 
 import os
 import signal
@@ -19,6 +19,3 @@ for module, names in MISSING.items():
     for name in names.split():
         delattr(module, name)
 sys.modules.update(dict.fromkeys(["fcntl", "resource", "uvloop"]))
-
-receive = socket.socket.recv
-socket.socket.recv = lambda *arguments: bytearray(receive(*arguments))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from types import ModuleType
 from typing import Final
 
 DIGEST_BYTES: Final = 32
@@ -12,12 +10,3 @@ DIGEST_BYTES: Final = 32
 def has_digest(size: int) -> bool:
     """Return whether a file of this size ends with a SHA-256 checksum. Page sizes are multiples of 512 bytes."""
     return size % 512 == DIGEST_BYTES
-
-
-def import_zstd() -> ModuleType:
-    """Import zstd late, because Python 3.14 can be built without it. Raises ImportError."""
-    if sys.version_info >= (3, 14):
-        from compression import zstd
-    else:
-        from backports import zstd
-    return zstd

@@ -106,7 +106,7 @@ class _ForkPause:
             self._libc, self._handle = ctypes.CDLL(None), ctypes.c_void_p(id(self))
             self._handlers = [ctypes.CFUNCTYPE(None)(each) for each in (self._pause, self._resume)]
             self._register()
-            # A fork that runs Python's handlers needs no pause. From Python 3.13 on, a pause in it can deadlock.
+            # A fork that runs Python's handlers needs no pause, and a pause in it can deadlock.
             os.register_at_fork(before=self._unregister, after_in_parent=self._register)
             atexit.register(self._after_fork)
             reset_after_fork(self)

@@ -83,7 +83,7 @@ class Link(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self.heard_s = self._loop.time()
-        self.http.receive(bytes(data))  # Windows' event loop passes a bytearray in Python 3.11
+        self.http.receive(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -372,7 +372,6 @@ async def one_answer(
     stream = Stream(link, path, headers, False)
     stream.send_last(request)
     try:
-        # Not wait_for: before Python 3.12 it loses a cancellation that arrives together with the response.
         async with asyncio.timeout(timeout_s):
             parts: list[bytes] = []
             while (pieces or len(parts) < 2) and (part := await stream.next()) is not None:

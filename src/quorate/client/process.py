@@ -32,10 +32,7 @@ def in_thread(function: Callable[[*Arguments], T], *args: *Arguments) -> asyncio
             except BaseException as error:
                 result.set_exception(error)
 
-    try:
-        threading.Thread(target=run, name="quorate-client-worker", daemon=True).start()
-    except RuntimeError:  # Python 3.12 starts no threads during shutdown
-        run()
+    threading.Thread(target=run, name="quorate-client-worker", daemon=True).start()
     return asyncio.wrap_future(result)
 
 

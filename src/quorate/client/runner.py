@@ -146,7 +146,6 @@ class Runner:
         return wait(0)
 
     def _is_alive(self) -> bool:
-        """Not `Thread.is_alive`: before Python 3.13, an interrupt inside it marks a running thread as stopped."""
         return self._thread is not None and not self._loop.is_closed()
 
     def _give_up(self, call: _Call[Any]) -> EtcdError:

@@ -41,7 +41,7 @@ _KINDS: Final = {
 _NULL: Final = b"null"
 _BOOLS: Final = {b"true": True, b"false": False}
 _INTEGER: Final = re.compile(rb"-?(?:0|[1-9][0-9]{0,19})")
-_NUMBER: Final = re.compile(rb"-?(?:0|[1-9][0-9]*+)(?>\.[0-9]++|)(?>[eE][+-]?[0-9]{1,10}|)")
+_NUMBER: Final = re.compile(rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?+(?:[eE][+-]?[0-9]{1,10})?+")
 _WORD: Final = re.compile(r"[-+.\w]*+", re.ASCII)
 """The part of a quoted number that is parsed. The rest is ignored."""
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")

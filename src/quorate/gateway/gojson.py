@@ -213,14 +213,12 @@ def _matcher(pattern: bytes) -> _Matcher:
 
 
 _SPACE: Final = rb"[ \t\r\n]*+"
-# Possessive groups end with an empty alternative, because Python 3.11.2 keeps the input of a repetition that fails.
-# They capture nothing, because that would raise SystemError.
-_CHARS: Final = rb'(?:[^"\\\x00-\x1f]++|\\(?:["\\/bfnrt]|u[0-9A-Fa-f]{4})|)*+'
-_SCALAR: Final = rb'"%b"|-?(?:0|[1-9][0-9]*+)(?>\.[0-9]++|)(?>[eE][+-]?[0-9]++|)|true|false|null' % _CHARS
+_CHARS: Final = rb'(?:[^"\\\x00-\x1f]++|\\(?:["\\/bfnrt]|u[0-9A-Fa-f]{4}))*+'
+_SCALAR: Final = rb'"%b"|-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?+(?:[eE][+-]?[0-9]++)?+|true|false|null' % _CHARS
 _ELEMENT: Final = re.compile(rb"%b(%b)%b," % (_SPACE, _SCALAR, _SPACE))
-_ELEMENTS: Final = _matcher(rb"(?:%b(?:%b)%b,|)*+" % (_SPACE, _SCALAR, _SPACE))
+_ELEMENTS: Final = _matcher(rb"(?:%b(?:%b)%b,)*+" % (_SPACE, _SCALAR, _SPACE))
 _MEMBER: Final = re.compile(rb'%b("%b")%b:%b(%b)%b,' % (_SPACE, _CHARS, _SPACE, _SPACE, _SCALAR, _SPACE))
-_MEMBERS: Final = _matcher(rb'(?:%b"%b"%b:%b(?:%b)%b,|)*+' % (_SPACE, _CHARS, _SPACE, _SPACE, _SCALAR, _SPACE))
+_MEMBERS: Final = _matcher(rb'(?:%b"%b"%b:%b(?:%b)%b,)*+' % (_SPACE, _CHARS, _SPACE, _SPACE, _SCALAR, _SPACE))
 
 # The states of Go's scanner. The first are those between scalars.
 _VALUE: Final = "value"

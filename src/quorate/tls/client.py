@@ -19,12 +19,6 @@ from quorate.tls.pem import KeyPair, certificates_in, read_file, readable_certif
 from quorate.tls.verify import CertPool, Chain, parse_peer, verify_server
 
 
-def sent_certificates(connection: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
-    """Return the certificates that the server has sent, in DER."""
-    chain = connection._sslobj.get_unverified_chain()  # type: ignore[union-attr]  # public from Python 3.13 on
-    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain or ()]
-
-
 class _Verifying:
     """Adds verification to the handshake. Reads and writes trigger it too, because OpenSSL handshakes implicitly."""
 
@@ -34,7 +28,7 @@ class _Verifying:
     def do_handshake(self: Any, *args: Any) -> None:
         super().do_handshake(*args)  # type: ignore[misc]
         if not self._verified:
-            self.context.verify(sent_certificates(self), self.host or self.server_hostname)
+            self.context.verify(self.get_unverified_chain(), self.host or self.server_hostname)
             self._verified = True
 
     def read(self, *args: Any, **keywords: Any) -> Any:

@@ -28,7 +28,7 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519Pri
 # As in Go, both marks must start a line: a block that is commented out or indented does not count.
 _BEGIN = rb"^(?:\xef\xbb\xbf)?-----BEGIN "
 _PEM = re.compile(
-    _BEGIN + rb"([A-Za-z0-9 ]++)-----[ \t]*+\r?\n((?:[^:\n]*+:[^\n]*+\n|)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
+    _BEGIN + rb"([A-Za-z0-9 ]++)-----[ \t]*+\r?\n((?:[^:\n]*+:[^\n]*+\n)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
     re.MULTILINE,
 )
 _OPENSSL_KEY_TYPES = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")

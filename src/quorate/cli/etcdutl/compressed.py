@@ -16,7 +16,6 @@ import zlib
 from types import ModuleType
 from typing import IO, Final
 
-from quorate.base.snapshot_file import import_zstd
 from quorate.errors import CorruptError, reason_of
 from quorate.interfaces import File
 from quorate.ops.offline.files import COPY_BYTES, BackupError
@@ -50,11 +49,12 @@ class SnapshotDisk(OsDisk):
 
 
 def zstd_module() -> ModuleType:
-    """Return the zstd module. Raises BackupError."""
+    """Return the zstd module. Raises BackupError if Python was built without it."""
     try:
-        return import_zstd()
+        from compression import zstd
     except ImportError as error:
         raise BackupError(f"this Python cannot read zstd ({error}); decompress the snapshot with `zstd -d`") from None
+    return zstd
 
 
 def _decompress(path: str) -> IO[bytes] | None:

@@ -8,7 +8,6 @@ from functools import lru_cache
 from types import ModuleType
 from typing import IO, Any, Final
 
-from quorate.base.snapshot_file import import_zstd
 from quorate.errors import reason_of
 from quorate.ops.backup.errors import ArchiveError
 
@@ -17,11 +16,12 @@ _SECRET: Final = "AGE-SECRET-KEY-"
 
 
 def zstd() -> ModuleType:
-    """Return the zstd module. Raises ArchiveError."""
+    """Return the zstd module. Raises ArchiveError if Python was built without it."""
     try:
-        return import_zstd()
+        from compression import zstd
     except ImportError as error:
         raise ArchiveError(f"backups need zstd, which this Python lacks: {error}") from None
+    return zstd
 
 
 def fast_compressor(target: IO[bytes]) -> Any:

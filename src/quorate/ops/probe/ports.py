@@ -38,12 +38,8 @@ async def connect(
 
 def server_chain(writer: asyncio.StreamWriter) -> list[bytes]:
     """Return the certificates that the server sent, verified or not; an empty list without TLS."""
-    session = writer.get_extra_info("ssl_object")
-    if session is None:
-        return []
-    from quorate.tls.client import sent_certificates
-
-    return sent_certificates(session)
+    session: ssl.SSLObject | None = writer.get_extra_info("ssl_object")
+    return [] if session is None else session.get_unverified_chain()
 
 
 async def accepts_connections(target: Target) -> bool:
