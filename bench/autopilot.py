@@ -14,8 +14,6 @@ leak        With --limit-prefix-growth, leaks 1% of the quota per second through
 To measure the compiled build, set QUORATE_ETCD to its `etcd` command.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -10,8 +10,6 @@ Latency is measured on a new member, with and without the agent in turn. It is a
 because slow fsyncs can hide what the agent adds.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

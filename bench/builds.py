@@ -1,7 +1,5 @@
 """What the benchmarks that compare two Quorate builds share: their arguments, their clusters and their rows."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

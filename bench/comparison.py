@@ -1,7 +1,5 @@
 """Collects the rounds in which two builds are compared, and prints each row as soon as it has a verdict."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from statistics import median

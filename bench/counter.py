@@ -1,7 +1,5 @@
 """Counts the instructions of running processes without hardware counters, with the Valgrind tool in counter.c."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -8,8 +8,6 @@ A row is FLOOD/SETUP, such as 1m/follower. Name rows, or floods and setups to co
 the first five setups. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's compiled build.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import socket

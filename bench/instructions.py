@@ -8,8 +8,6 @@ until the confidence interval of its ratio excludes the limit. Needs Linux, Go, 
 faketime, gcc and pkg-config. bench/README.md has the method and its limits.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

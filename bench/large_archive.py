@@ -16,8 +16,6 @@ The agent continues the archive while a key changes four times a second. Its day
 The database has 100 keys, so the bytes exclude nearly all of a real cluster's snapshots.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

@@ -7,8 +7,6 @@ its largest read, write or SHA-256, at the rates of a plain file of the database
 It needs Linux, and free space for 2.1 times the size in $TMPDIR. All values are equal, so that the backup takes none.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

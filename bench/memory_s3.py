@@ -1,7 +1,5 @@
 """An in-memory S3 bucket on loopback that delays each response and counts requests. It has no multipart uploads."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -8,8 +8,6 @@ and its agent. No rate fails the run, because rates depend on the host's load. A
 Needs Linux, Go, an idle machine, and a TMPDIR on a disk. bench/README.md has the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """The settings that every benchmark gives to the two servers."""
 
-from __future__ import annotations
-
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 

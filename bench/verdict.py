@@ -1,7 +1,5 @@
 """Decides from the rounds of a row whether a new build is within a limit. bench/README.md has the error rates."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from functools import cache

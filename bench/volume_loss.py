@@ -4,8 +4,6 @@ The members run with --auto-membership and --autopilot. Exits with 1 if a member
 repair takes longer than the target.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

@@ -11,8 +11,6 @@ loads this module by its entry point in every project of the environment, so it 
 test uses a fixture. `-p no:quorate_pytest` disables it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

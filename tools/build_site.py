@@ -4,8 +4,6 @@ The pages are written to be read in the repository, so the site is built from ad
 and every file that links lead to from there. A file outside docs/ becomes a page below repository/.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

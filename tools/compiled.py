@@ -3,8 +3,6 @@
 Both lists come from the patterns under [tool.quorate] in pyproject.toml.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import functools
 import tomllib

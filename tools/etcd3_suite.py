@@ -10,8 +10,6 @@ The suite needs three members that it can find and stop by name, the first on po
 own network and PID namespaces.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -15,8 +15,6 @@ The exit status is 1 if a test passes only on upstream etcd, unless it is in ACC
 upstream's `etcdctl`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

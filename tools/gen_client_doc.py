@@ -4,8 +4,6 @@ The source is parsed, not imported, and signatures are copied as they are writte
 Python version. A public name without a docstring is an error.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ To add a note after a command, start a section `up to COMMAND` at its place in t
 Such a section holds that command, and the commands before it that no earlier section holds.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import textwrap

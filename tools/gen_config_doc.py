@@ -1,7 +1,5 @@
 """Write the flag tables into docs/reference/configuration.md. With --check, only check that they are current."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

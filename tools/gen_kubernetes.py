@@ -9,8 +9,6 @@ Objects are stored as protobuf and shown as JSON. The tags of the Go structs des
 The table's format is documented in src/quorate/ops/keys/kubernetes.py.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -3,8 +3,6 @@
 tests/unit/sched/test_limits_doc.py compares the numbers in the rest of the page with the source.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from pathlib import Path

@@ -5,8 +5,6 @@ the sample output of a procedure: a `text` block directly after a step's command
 With --check, only report whether the pages are up to date.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import textwrap

@@ -11,8 +11,6 @@ code is what the generator of protobuf 5.29 writes; tests/e2e/packaging/test_old
 version.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

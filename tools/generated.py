@@ -3,8 +3,6 @@
 A page is edited by hand, except for its generated sections, each between `<!-- BEGIN name -->` and `<!-- END name -->`.
 """
 
-from __future__ import annotations
-
 import sys
 import textwrap
 from collections.abc import Iterable, Mapping, Sequence

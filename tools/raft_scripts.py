@@ -9,8 +9,6 @@ A script is a list of blocks: comments, a command line, input lines, `----`, and
 etcd-io/raft's rafttest package documents the commands. Here each command is a method that is looked up by name.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import sys

@@ -6,8 +6,6 @@ FOLDER receives bin/etcd and bin/etcdctl; nothing is installed. If apt or the pa
 reports that and exits with 0, and the tests are skipped.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -8,8 +8,6 @@ Every part goes on after a failure. All changes must be committed, and the check
 work meanwhile, use another clone. A test that skips is a failure. `.ci/install release` installs what the tests need.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

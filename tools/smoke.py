@@ -5,8 +5,6 @@
 The argument says which kind of build must be installed. `make smoke` and `make smoke-compiled` run this.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -7,8 +7,6 @@ The limits are the constants below. A function may exceed its limits if the comm
 gives the reason. Import cycles are errors; imports under TYPE_CHECKING count too.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

@@ -5,8 +5,6 @@ python tools/test.py compiled TIER    `make check`: members and commands run fro
                                       COMPILED also import it; the others replace functions, which needs the source.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -7,8 +7,6 @@ Each load runs with one and with many requests in flight, through every member. 
 as usual, so a gap here costs only the gain.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

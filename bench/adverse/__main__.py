@@ -15,8 +15,6 @@ is then 1. Needs Linux, Go, `make upstream`, 7 GB in TMPDIR, and for the limits 
 QUORATE_ETCD selects Quorate's executable, which must be a compiled build.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

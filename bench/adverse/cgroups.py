@@ -1,7 +1,5 @@
 """Limits of memory and CPU that the kernel enforces, in cgroups below the benchmark's own."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The conditions, and the checks that a condition has taken effect."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """One run: one server under one condition."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import re

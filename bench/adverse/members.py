@@ -1,7 +1,5 @@
 """Three members with the settings of deploy/, on copies of one database, under a condition."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

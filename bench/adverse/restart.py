@@ -5,8 +5,6 @@ Go client creates 200 keys per second through the leader, and as many through th
 In a mixed cluster, that follower runs upstream etcd. QUORATE_ETCD selects the new build.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """The Markdown table of a run, and the rule by which Quorate loses a row."""
 
-from __future__ import annotations
-
 from bench.kubernetes.results import Results, Row, Spread, format_number
 
 UPSTREAM = "etcd"

@@ -17,8 +17,6 @@ request that the killed leader cannot explain.
 bench/README.md has the method. Needs Linux, Go and the programs that `make bench-cluster` builds.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """The first part: a real control plane builds a cluster, changes it, and loses a member and its API server."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

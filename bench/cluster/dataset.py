@@ -1,7 +1,5 @@
 """The data of the second part: the first part's snapshot, with copies of its objects up to the wanted size."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Iterator

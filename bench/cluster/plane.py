@@ -1,7 +1,5 @@
 """A Kubernetes control plane with a scheduler, whose nodes and pods KWOK simulates."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

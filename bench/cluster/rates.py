@@ -1,7 +1,5 @@
 """The second part: the generator sends the requests of a whole cluster on a fixed schedule."""
 
-from __future__ import annotations
-
 import bisect
 import time
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The writes come from the store's history. Of the requests that change nothing, o
 known, from the API server's metrics.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """The three members under test, with their resource usage across a restart, and what they report about themselves."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

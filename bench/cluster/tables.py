@@ -1,7 +1,5 @@
 """Prints each server's rows as they are measured, and then the figures of both side by side."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from bench.cluster.rates import BACKUP, BEFORE_KILL, WHOLE_RUN

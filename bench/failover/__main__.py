@@ -9,8 +9,6 @@ applied twice, if a read missed an acknowledged write, or if an event could not 
 reported. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's executable.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

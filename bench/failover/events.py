@@ -1,7 +1,5 @@
 """The events, and the rounds that run them under load."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A cluster with the settings of deploy/, with or without TLS, in which one member can run another executable."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

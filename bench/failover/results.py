@@ -1,7 +1,5 @@
 """The outcome of an event's rounds: the check for lost and repeated writes, and the report."""
 
-from __future__ import annotations
-
 import statistics
 from collections import Counter
 from collections.abc import Mapping

@@ -36,8 +36,6 @@ The other rows:
                   serializable get (pause), Quorate's longest event-loop step, and the longest delay of a timer (noise)
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

@@ -3,8 +3,6 @@
 A backup that has stopped costs nothing, so it would flatter Quorate.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

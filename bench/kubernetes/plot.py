@@ -1,7 +1,5 @@
 """Draws the ratios as an SVG picture: a marker for the median and a bar for the range, on a logarithmic axis."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from html import escape

@@ -1,7 +1,5 @@
 """The processes of a run: members with mutual TLS, load generators, their resource usage and their cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

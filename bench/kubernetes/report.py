@@ -1,7 +1,5 @@
 """Print the JSON of `python -m bench.kubernetes` as Markdown tables, and update bench/results.md and its plot."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

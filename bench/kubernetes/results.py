@@ -1,7 +1,5 @@
 """The results of a run, their JSON file and their statistics."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

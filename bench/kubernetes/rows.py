@@ -1,7 +1,5 @@
 """The rows of the benchmark, and how each is measured. Every group of rows starts its own members."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,5 @@
 """Formats results for the terminal and as Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from bench.kubernetes.results import LABELS, METRICS, SERVERS, Results, Row, format_number, format_spread

@@ -15,8 +15,6 @@ fill slowly, up to a limit: the times of revisions (1.6 MB after 5.5 hours of wr
 Needs Linux, Go and up to 2 GB of disk. QUORATE_ETCD selects Quorate's executable.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import csv

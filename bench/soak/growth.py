@@ -5,8 +5,6 @@ first half is left out, because bounded buffers fill in it. A median ignores sho
 a saw-tooth ends, if a quarter has several of its periods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import median

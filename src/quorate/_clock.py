@@ -5,8 +5,6 @@ freezegun also replaces every module attribute that refers to one of them. So th
 `time`, which has functions of its own. time-machine 2 replaces `monotonic` in every instance, but not `perf_counter`.
 """
 
-from __future__ import annotations
-
 import time
 
 from quorate._typing import Any, Callable

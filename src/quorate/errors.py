@@ -4,8 +4,6 @@ Clients match on the text, so each constant is part of the API (etcd: api/v3rpc/
 created once and passed as values; nothing on the hot path raises them.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 
 # gRPC status codes (grpc: codes/codes.go).

@@ -5,8 +5,6 @@ These are plain base classes. `runtime` implements them for the real machine and
 nanoseconds.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from typing import Final, ParamSpec, TypeVar

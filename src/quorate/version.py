@@ -1,7 +1,5 @@
 """Quorate's version, and the etcd version that it is compatible with and reports to clients and peers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 VERSION: Final = "0.6.0"

@@ -1,7 +1,5 @@
 """Helpers that start single-member clusters quickly and copy their data directories."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Fuzz tests for every parser of external input. `target.py` defines a target, and `__main__.py` runs the fuzzer."""
 
-from __future__ import annotations
-
 import importlib
 from pathlib import Path
 from typing import TYPE_CHECKING

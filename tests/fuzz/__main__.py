@@ -6,8 +6,6 @@ next run. A few small ones are committed in `tests/fuzz/corpus/<target>/`. A fai
 `crash-...`, and the run exits with 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import importlib.util

@@ -1,7 +1,5 @@
 """Fuzz targets for data read from disk: the WAL, the database, snapshots, stored records and settings."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

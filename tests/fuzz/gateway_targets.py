@@ -1,7 +1,5 @@
 """Fuzz targets that compare the fast paths of HTTP/1 and the JSON gateway with the general paths, or with a library."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import random

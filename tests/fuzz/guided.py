@@ -1,7 +1,5 @@
 """Run one target under atheris, guided by coverage of Quorate's modules. `__main__.py` passes libFuzzer's options."""
 
-from __future__ import annotations
-
 import sys
 
 import atheris

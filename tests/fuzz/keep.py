@@ -4,8 +4,6 @@ The inputs in `.fuzz/<target>/` are tried from smallest to largest. An input is 
 if it covers a line-to-line transition in Quorate that no seed or saved input covers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import sys

@@ -1,7 +1,5 @@
 """Deterministic mutations of byte strings: the same seed gives the same inputs on every machine."""
 
-from __future__ import annotations
-
 import random
 
 MAX_BYTES = 1 << 16

@@ -1,7 +1,5 @@
 """Fuzz targets for peer input (Raft messages, streams, responses, snapshots) and for requests proposed to Raft."""
 
-from __future__ import annotations
-
 import contextlib
 
 from google.protobuf.message import DecodeError

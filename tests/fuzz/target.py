@@ -1,7 +1,5 @@
 """A fuzz target: a check that accepts arbitrary bytes, and the seed inputs for mutation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

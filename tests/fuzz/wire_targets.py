@@ -1,7 +1,5 @@
 """Fuzz targets for `quorate.wire`: frames, header blocks and their cache, gRPC messages, protobuf scanning, HTTP/1."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 

@@ -1,7 +1,5 @@
 """Applies each mutation, runs its tests or simulator seeds, and prints which of them detected it."""
 
-from __future__ import annotations
-
 import argparse
 import functools
 import os

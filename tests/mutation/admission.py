@@ -1,7 +1,5 @@
 """Mutations of the fair admission of writes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Seeds

@@ -1,7 +1,5 @@
 """Mutations that make members reach different states from the same log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Seeds, Suite

@@ -1,7 +1,5 @@
 """Mutations of backup retention, clocks, histories and findings, which the model in `tests/sim/archive` must detect."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import ArchiveSeeds, Edit, Fault, Suite

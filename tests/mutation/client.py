@@ -1,7 +1,5 @@
 """Mutations that revert fixes of the Python client, of the python-etcd3 replacement and of embedded members."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Suite, one_edit

@@ -1,7 +1,5 @@
 """Mutations that revert fixes of etcd, etcdctl, etcdutl and quorate, and of the code that exports and imports keys."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Fault, Suite, one_edit

@@ -1,7 +1,5 @@
 """Mutations of the rules for comparing the members' data: one for each rule."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Seeds, Suite, one_edit

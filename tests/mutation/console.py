@@ -1,7 +1,5 @@
 """Mutations that bring back fixed bugs of the web console."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Suite, one_edit

@@ -1,7 +1,5 @@
 """Mutations of automatic membership, and of the protection against other histories: one for each rule."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Seeds, Suite

@@ -1,7 +1,5 @@
 """Defines a mutation (`Fault`), and applies it to a copy of the source."""
 
-from __future__ import annotations
-
 import compileall
 import os
 import shlex

@@ -4,8 +4,6 @@ Each edit is the smallest one that reintroduces the bug. `Seeds(found, options)`
 options, must detect it within the first 100 seeds (or `last`), and did so at seed `found` when last measured.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.admission import ADMISSION

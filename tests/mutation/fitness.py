@@ -1,7 +1,5 @@
 """Mutations of the rule by which a slow leader hands over."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Suite

@@ -1,7 +1,5 @@
 """Mutations that bring back fixed bugs of the JSON gateway and of the other HTTP endpoints."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Suite, one_edit

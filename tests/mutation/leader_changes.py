@@ -1,7 +1,5 @@
 """Mutations of the rules that let requests survive a leader change without being applied twice."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Seeds, Suite

@@ -1,7 +1,5 @@
 """Mutations of the code that takes over the data of older versions of etcd."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Suite

@@ -1,7 +1,5 @@
 """Mutations that bring back fixed bugs of the gRPC proxy."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Suite, one_edit

@@ -3,8 +3,6 @@
 `make mutation` runs all mutations.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

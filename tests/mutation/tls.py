@@ -1,7 +1,5 @@
 """Mutations that revert fixes of which certificates are trusted."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.mutation.fault import Edit, Fault, Suite, one_edit

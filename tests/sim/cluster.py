@@ -1,7 +1,5 @@
 """A simulated cluster that a test fills with data and observes."""
 
-from __future__ import annotations
-
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.client import ops
 from quorate.proto import rpc_pb2 as pb

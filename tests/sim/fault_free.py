@@ -1,7 +1,5 @@
 """A simulated cluster without random faults or clients, for tests that script every event."""
 
-from __future__ import annotations
-
 from quorate.base.units import MILLISECOND
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan

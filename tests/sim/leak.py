@@ -1,7 +1,5 @@
 """A simulated cluster whose members limit a leaking prefix."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

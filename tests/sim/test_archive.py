@@ -1,7 +1,5 @@
 """A short run of the backup archive's model. `make sim-archive` runs more seeds."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """A member that joins a cluster and finds the audit log of an earlier member."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

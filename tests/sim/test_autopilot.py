@@ -1,7 +1,5 @@
 """Autopilot in scripted simulations that run the production member code in virtual time."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The backup agent's main loop in virtual time: takeovers, pauses, absent stores, and the cost of an idle cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

@@ -1,7 +1,5 @@
 """The real agent in virtual time: two clusters in one history, and a store that hangs."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.ops.backup.catalog import history_names, load_histories

@@ -1,7 +1,5 @@
 """Short runs of the disk-loss scenario, and its regressions. `make sim SCENARIO=disk-loss` runs more seeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

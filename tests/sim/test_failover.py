@@ -4,8 +4,6 @@ Raft does not guarantee these times. Members whose timeouts expire within a roun
 wait for another timeout. That is rare, because each member's ticks begin at a random moment.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Run a few complete simulations, and check that a seed is deterministic. `make sim` runs more seeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What clients experience while the leader changes, or while a follower cannot reach it, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND

@@ -1,7 +1,5 @@
 """--limit-prefix-growth in scripted simulations."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

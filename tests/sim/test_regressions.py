@@ -1,7 +1,5 @@
 """Minimal regression tests for bugs that the simulator found."""
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError

@@ -1,7 +1,5 @@
 """Elections and leases while fsyncs pause Raft's timers, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND

@@ -1,7 +1,5 @@
 """Autopilot moves leadership away from a slow leader, in scripted simulations."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND

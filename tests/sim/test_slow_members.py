@@ -1,7 +1,5 @@
 """Slow members stop when asked to, and keep responding while they catch up."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND

@@ -1,7 +1,5 @@
 """A member keeps responding when a WAL fsync stalls on a disk that has been fast."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND

@@ -1,7 +1,5 @@
 """Starts three simulated members, and counts the writes that they complete."""
 
-from __future__ import annotations
-
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Completion

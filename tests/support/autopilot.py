@@ -1,7 +1,5 @@
 """Reads what autopilot has done, and leaks keys, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 import uuid

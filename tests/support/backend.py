@@ -1,7 +1,5 @@
 """Starts a storage backend on a simulated disk, commits it, and reads it back."""
 
-from __future__ import annotations
-
 from quorate.interfaces import Log, NullLog
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt.db import Db

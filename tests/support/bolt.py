@@ -1,7 +1,5 @@
 """In-memory disks for the bolt tests, and helpers that compare the content of a database file with a model."""
 
-from __future__ import annotations
-
 import random
 import struct
 

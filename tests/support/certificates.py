@@ -1,7 +1,5 @@
 """Test certificates: a CA and the certificates that it issues, in the file formats that operators use."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

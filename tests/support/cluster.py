@@ -1,7 +1,5 @@
 """Clusters of Quorate and upstream etcd processes, in any mix, on their own loopback ports."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Builds data directories on a simulated disk: used ones, and ones restored from a snapshot."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from quorate.interfaces import NullLog

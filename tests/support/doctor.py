@@ -1,7 +1,5 @@
 """Runs doctor, and builds cluster states for its checks."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime, timedelta
 from unittest.mock import patch

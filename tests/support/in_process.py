@@ -3,8 +3,6 @@
 A command must exit on its own. Its stdin is empty.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import signal

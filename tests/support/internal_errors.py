@@ -4,8 +4,6 @@ A member survives most of its own bugs, so its responses alone do not reveal the
 `InternalError`. Under pytest, `tests.support.strict_members` fails the test instead, so that no cleanup is interrupted.
 """
 
-from __future__ import annotations
-
 import builtins
 import json
 import re

@@ -1,7 +1,5 @@
 """Checks the logs that another program creates and deletes, such as those of containers. It needs Linux."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

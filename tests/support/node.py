@@ -1,7 +1,5 @@
 """A simulated member that runs the production code with virtual time and a simulated disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

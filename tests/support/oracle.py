@@ -5,8 +5,6 @@
 `Member` gives every kind of server the same interface, so one test can run against all of them.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 import re

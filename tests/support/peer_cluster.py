@@ -1,7 +1,5 @@
 """A simulated cluster whose members use the real peer protocol over virtual connections."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from quorate.interfaces import Log, NullLog

@@ -1,7 +1,5 @@
 """Reserves loopback ports until the process exits, so that parallel tests never get the same one."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An independent gRPC client (grpcio) for Quorate and upstream etcd. Methods are named like "KV/Put"."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

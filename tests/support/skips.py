@@ -4,8 +4,6 @@ All unexpected skips are reported together at the end. To fix one, install what 
 skip is deliberate, add a line to ALLOWED.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from typing import Any

@@ -4,8 +4,6 @@ It also checks every member that runs in a thread of the test process, and keeps
 The tests of users do not load it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from unittest.mock import patch

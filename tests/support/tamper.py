@@ -1,7 +1,5 @@
 """Makes a running server's data diverge."""
 
-from __future__ import annotations
-
 from quorate.mvcc.revision import main_of
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.server.core import Server

@@ -3,8 +3,6 @@
 It also serves as a load balancer in front of members, and can terminate TLS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Runs a command in a pseudo-terminal, and emulates the screen with pyte so that tests can read it."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

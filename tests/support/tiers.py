@@ -8,8 +8,6 @@ If a test has several markers, from its module, function and parameters, the lat
 that tier and the earlier ones. Without the option, the tests of the tier `release` are skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

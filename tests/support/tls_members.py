@@ -1,7 +1,5 @@
 """Helpers that start TLS-enabled members, either as subprocesses (Quorate or upstream etcd) or in the test process."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -1,7 +1,5 @@
 """Signing keys and a fake clock for the tests of authentication tokens."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa

@@ -1,7 +1,5 @@
 """Helpers that wait for a condition, with a timeout."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

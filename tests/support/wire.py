@@ -1,7 +1,5 @@
 """Helpers for the transport tests: a fake clock, an echo service with each kind of gRPC method, and frame parsers."""
 
-from __future__ import annotations
-
 from quorate.errors import NOT_FOUND, RpcError
 from quorate.sched.limits import Limits
 from quorate.wire import frames

@@ -3,8 +3,6 @@
 python -m tests.windows [--python COMMAND] [--pytest OPTIONS] SERVER [ARGUMENT ...]
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

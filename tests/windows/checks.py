@@ -4,8 +4,6 @@ With QUORATE_CHANGE_ROOT_STORE=1, one test adds a CA to the machine's certificat
 only on a disposable machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import hashlib

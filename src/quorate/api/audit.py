@@ -3,8 +3,6 @@
 Contract: a caller learns only about keys that it may read. A search without a key needs the root role.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

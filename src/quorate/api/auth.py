@@ -13,8 +13,6 @@ password is hashed, because hashing is expensive enough for a denial of service.
 Source: etcd's server/etcdserver/api/v3rpc/auth.go and server/etcdserver/v3_server.go.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """quorate.Autopilot: this member's actions and warnings. It needs the root role, because warnings can name keys."""
 
-from __future__ import annotations
-
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
 from quorate.auth.needs import NEEDS_ROOT
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest, AutopilotStatusResponse

@@ -10,8 +10,6 @@ sampled before the request and the response are parsed.
 Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError, Message

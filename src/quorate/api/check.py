@@ -21,8 +21,6 @@ Raft log are made canonical first (fields in order, none unknown), because every
 Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Generic, TypeVar

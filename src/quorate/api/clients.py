@@ -4,8 +4,6 @@ Contract: both methods need the root role if authentication is enabled, because 
 A response is bounded, and the connections are examined in steps.
 """
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Final
 

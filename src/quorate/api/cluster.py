@@ -12,8 +12,6 @@ crashes when it applies the change, and again after each restart. Quorate refuse
 Source: etcd's server/etcdserver/api/v3rpc/member.go.
 """
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate.api.audit import audited, record_member_call
 from quorate.api.check import Guard, add_unary, answer

@@ -16,8 +16,6 @@ to block the loop. That is safe, because only the re-serialized request enters t
 Source: the generated Unmarshal and skip functions in etcd's api/etcdserverpb/rpc.pb.go.
 """
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor

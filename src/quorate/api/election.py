@@ -8,8 +8,6 @@ each value that it proclaims, and the later leaders. As for a watch, its permiss
 Source: etcd's server/etcdserver/api/v3election/election.go and client/v3/concurrency/election.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Final
 

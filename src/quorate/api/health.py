@@ -5,8 +5,6 @@ Watch sends the current status, and then each change. For an unknown name, that 
 Source: google.golang.org/grpc/health and etcd's server/etcdserver/api/v3rpc/health.go.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -3,8 +3,6 @@
 Contract: each member responds from its own applied state. Querying the usage of a prefix needs read permission on it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate import errors

@@ -11,8 +11,6 @@ Plain gets, plain puts and Kubernetes' transactions are not parsed but scanned, 
 Source: etcd's server/etcdserver/api/v3rpc/{key,quota}.go.
 """
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate.api.check import LEARNER_SERIALIZABLE, Guard, add_raw, add_server_stream
 from quorate.api.decode_errors import strict_error

@@ -7,8 +7,6 @@ a revision at which the lease was already revoked.
 Source: etcd's server/etcdserver/api/v3rpc/lease.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

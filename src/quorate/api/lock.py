@@ -6,8 +6,6 @@ succeeds immediately.
 Source: etcd's server/etcdserver/api/v3lock/lock.go and client/v3/concurrency/mutex.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate import errors

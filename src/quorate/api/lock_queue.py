@@ -22,8 +22,6 @@ are in flight.
 Source: etcd's client/v3/concurrency/mutex.go and election.go, which do not rewrite an existing key.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import partial

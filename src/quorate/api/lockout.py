@@ -5,8 +5,6 @@ stream ends with the error of a stopping member, so its client reconnects, and e
 That takes at most GRACE_NS + _PAUSE_NS + _CATCH_UP_NS + _LINGER_NS, which is 13 s, and the time of the sweep.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

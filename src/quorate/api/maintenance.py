@@ -7,8 +7,6 @@ member.
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate import errors

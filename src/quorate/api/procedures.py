@@ -16,8 +16,6 @@ Contract: errors reach the client with their text and the code Unknown, as in up
 client for these services. Cancellation and deadline errors keep their codes.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from typing import Final, Generic, TypeVar

@@ -4,8 +4,6 @@ In the states that `_SERVED` does not list, the calls reach their services. A st
 need Raft, because a call can make several requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Creates all gRPC services of a member and registers them with a router."""
 
-from __future__ import annotations
-
 from quorate.api.audit import AuditService
 from quorate.api.auth import AuthService
 from quorate.api.autopilot import AutopilotService

@@ -10,8 +10,6 @@ in fsync, it counts as fsync. The rest is consensus.
 Under overload every call is slow, so calls are sampled before anything is parsed or allocated. No value is kept.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

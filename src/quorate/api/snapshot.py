@@ -16,8 +16,6 @@ reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Iterator

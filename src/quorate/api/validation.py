@@ -11,8 +11,6 @@ of those, the shortcut in `api.kv` must return False for it, so that the request
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

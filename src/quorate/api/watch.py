@@ -21,8 +21,6 @@ Permissions are checked when a watcher is created. Unlike in etcd, `lockout` end
 Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice

@@ -10,8 +10,6 @@ Waiting calls have a memory budget. If it is exceeded, the connection that uses 
 Source: etcd's server/auth/store.go (AuthInfoFromCtx, AuthInfoFromTLS).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -13,8 +13,6 @@ This tree must match etcd's, rotation by rotation. An empty begin or end sorts a
 Source: etcd's pkg/adt/interval_tree.go (Insert, visit, Contains).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

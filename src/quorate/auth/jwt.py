@@ -12,8 +12,6 @@ tokens is cached.
 Source: etcd's server/auth/jwt.go, options.go; RFC 7519.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import warnings

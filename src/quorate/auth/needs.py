@@ -4,8 +4,6 @@ The TLS settings of the port apply before any of them. The JSON gateway and the 
 to a member's method, so its declaration also holds for them. tests/e2e/api/test_callers.py checks each declaration.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # `api.check` enforces the positive values before it calls the handler.

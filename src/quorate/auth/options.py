@@ -7,8 +7,6 @@ An option that etcd rejects raises TokenOptionError with etcd's text. Key files 
 Source: etcd's server/auth/store.go (NewTokenProvider, decomposeOpts), options.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.auth.tokens import SimpleTokens, Tokens

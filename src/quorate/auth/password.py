@@ -19,8 +19,6 @@ truncated when it is checked. This module logs nothing.
 Source: golang.org/x/crypto/bcrypt.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import partial

@@ -12,8 +12,6 @@ can read the member's memory. A full cache accepts no new entries. Right and wro
 A lookup tests a guess in microseconds. Only `password.Passwords` may do one, because it runs bcrypt after each miss.
 """
 
-from __future__ import annotations
-
 import hmac
 from typing import Final
 

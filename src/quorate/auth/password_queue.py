@@ -1,7 +1,5 @@
 """The jobs that wait for a bcrypt thread, by connection. No operation scans the jobs or the connections."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar

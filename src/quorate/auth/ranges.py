@@ -12,8 +12,6 @@ accepted before 3.5.8, covers nothing. Neither does a grant with an empty key.
 Source: etcd's server/auth/range_perm_cache.go and pkg/adt/interval_tree.go.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Iterable
 from typing import Final

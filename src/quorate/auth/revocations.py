@@ -8,8 +8,6 @@ same secret ID. They form a group, whose streams stay open while one of its user
 nothing by sending such an ID, because only an accepted watch with a user's credentials adds that user to the group.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

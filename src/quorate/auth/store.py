@@ -15,8 +15,6 @@ everything, and the role need not be created.
 Source of the format and the rules: etcd's server/auth/store.go, server/storage/schema/auth*.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

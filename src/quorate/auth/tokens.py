@@ -18,8 +18,6 @@ expires tokens by its own clock.
 Source: etcd's server/auth/simple_token.go, nop.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

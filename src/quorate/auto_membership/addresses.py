@@ -23,8 +23,6 @@ Twins cannot all yield. Their order is fixed, and a member that has reported KEE
 the same settings. So each member that yields leaves one that ranks higher, even if the response was out of date.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The leader takes one step at a time and keeps no plan. A joiner asks until it is
 `server.autopilot.promotion` promotes the learners.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

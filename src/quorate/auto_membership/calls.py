@@ -3,8 +3,6 @@
 A peer without the route is upstream etcd, or lacks the setting. Its report is built from etcd's GET /members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final

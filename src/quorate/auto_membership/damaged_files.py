@@ -5,8 +5,6 @@ point, the segments get it instead. The first rename happens only after the clus
 happened, an interrupted move continues without asking the peers again.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from typing import Final

@@ -1,7 +1,5 @@
 """Carries out the decisions of an empty member: it founds a cluster, joins one, or restores a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, Protocol

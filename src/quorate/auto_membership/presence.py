@@ -6,8 +6,6 @@ and those who hear of it dial the new addresses and, as the leader, correct the 
 looks for `twins`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Keeps a damaged, reverted, removed or copied member out of Raft, and has the first two replaced."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

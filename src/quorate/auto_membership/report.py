@@ -1,7 +1,5 @@
 """The one message of automatic membership. A member posts its own report to a peer, and gets the peer's in return."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """A member that waits before Raft runs: it asks its peers in rounds, and answers them on the peer port."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ A decision is stored before it takes effect. A member with data goes straight to
 that its files are damaged (`repair.damaged`), it begins again at `rounds.run`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.auto_membership.decisions import Reports, has_quorum

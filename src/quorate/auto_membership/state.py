@@ -1,7 +1,5 @@
 """What automatic membership remembers across restarts. The file is in `member`, where upstream etcd ignores it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -4,8 +4,6 @@ A sole voter asks the other URLs of its --initial-cluster. Any member asks back 
 it until it is gone. Only a response makes a member yield, because a request may come from its own earlier process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

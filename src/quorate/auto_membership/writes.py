@@ -3,8 +3,6 @@
 The log is the only record, so the result also holds after a restart, and for entries that another release has written.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.auto_membership.report import KEEPS, MAY_YIELD, UNDECIDED

@@ -3,8 +3,6 @@
 Source: Go's net/ipsock_posix.go (favoriteAddrFamily).
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from ipaddress import IPv4Address, IPv6Address, ip_address

@@ -9,8 +9,6 @@ The annotations mean what they do to a type checker, with these exceptions:
 - Text is no `Iterable`, although Python can iterate over it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, wraps
 from inspect import Parameter, iscoroutinefunction, isfunction, signature

@@ -1,7 +1,5 @@
 """The state of a backup agent, and its metrics. The agent reports them, and its member serves them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@ The record has the exception's type, message and stack, but no local variables. 
 it is shortened, and its byte strings are left out.
 """
 
-from __future__ import annotations
-
 import re
 import time
 import traceback

@@ -3,8 +3,6 @@
 Each record is one line of JSON on stderr. The member copies it to its log (`runtime.child.relay`).
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -11,8 +11,6 @@
 A difference counts only when a later attempt confirms it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from itertools import combinations

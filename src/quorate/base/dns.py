@@ -9,8 +9,6 @@ unless $QUORATE_NAMESERVER names a server ("127.0.0.1:5353"). Every call blocks.
 Source: etcd's client/pkg/srv/srv.go, Go's net package (LookupSRV, ResolveTCPAddr).
 """
 
-from __future__ import annotations
-
 import io
 import os
 import socket

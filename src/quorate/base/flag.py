@@ -11,8 +11,6 @@ the row in docs/reference/configuration.md (written by tools/gen_config_doc.py).
 do not map to a single field.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, fields
 from typing import Any, Final
 

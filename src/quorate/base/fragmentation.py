@@ -1,7 +1,5 @@
 """The thresholds at which autopilot and `quorate maintain` defragment a member. The first two are OpenShift's."""
 
-from __future__ import annotations
-
 from typing import Final
 
 FRAGMENTED_PERCENT: Final = 45  # the share of the database file that must be free

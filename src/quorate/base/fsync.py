@@ -1,7 +1,5 @@
 """Makes files and directory entries durable on Linux and macOS, and the client's snapshot files on Windows."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

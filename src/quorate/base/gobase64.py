@@ -5,8 +5,6 @@ therefore checked here, and Python only converts valid text. As in Go, line brea
 are the unused bits of the last character.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 from typing import Final

@@ -7,8 +7,6 @@ The algorithm is pattern-defeating quicksort (Orson Peters, arXiv:2106.05123) wi
 Every constant and every tie-break below affects the result. `tests/compat/auth/test_go_sort.py` compares it with Go's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final, Generic, TypeVar
 

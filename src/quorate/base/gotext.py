@@ -10,8 +10,6 @@ escape, as in Python's command-line arguments.
 The protobuf text format (server.logs.prototext) looks similar, but uses octal escapes.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final, Iterable
 from quorate.base.units import HOUR, MICROSECOND, MILLISECOND, MINUTE, SECOND
 

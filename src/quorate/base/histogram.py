@@ -1,7 +1,5 @@
 """Histograms for metrics, and etcd's bucket bounds. The `http` package reads them at scrape time."""
 
-from __future__ import annotations
-
 from typing import Final
 
 

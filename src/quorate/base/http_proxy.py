@@ -8,8 +8,6 @@ The rules are Go's. urllib's differ: it knows no CIDR in NO_PROXY, and it sends 
 Source: golang.org/x/net/http/httpproxy, Go's net/http/transport.go, grpc-go's internal/transport/proxy.go.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import os

@@ -5,8 +5,6 @@ that one has another range, the grant adds a second entry, and the role keeps th
 entries of a range. So such a permission can be lowered only by revoking it and granting it again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 

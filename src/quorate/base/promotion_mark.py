@@ -1,7 +1,5 @@
 """The mark in a learner's ID that asks autopilot to promote it. Members and `quorate member replace` read it."""
 
-from __future__ import annotations
-
 import hashlib
 
 

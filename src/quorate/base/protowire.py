@@ -9,8 +9,6 @@ scanner skips any group that a client sends, and does not check the field number
 For malformed input, the decoding functions raise only ValueError.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 
 VARINT: Final = 0

@@ -1,7 +1,5 @@
 """Removes credentials from flags, for the log and the debug routes."""
 
-from __future__ import annotations
-
 from quorate._typing import Sequence
 
 REDACTED = "[redacted]"

@@ -1,7 +1,5 @@
 """Quoting for the commands that messages suggest."""
 
-from __future__ import annotations
-
 import shlex
 
 from quorate.base.gotext import encode

@@ -1,7 +1,5 @@
 """The outer format of a snapshot file: a database and its SHA-256 digest, optionally compressed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 DIGEST_BYTES: Final = 32

@@ -1,7 +1,5 @@
 """Limits how often a repeated message is logged."""
 
-from __future__ import annotations
-
 
 class Throttle:
     """Allows the same text again after `repeat_ns`, and another text after `changed_ns`.

@@ -1,7 +1,5 @@
 """Translates OpenSSL's errors to the texts of Go's crypto/tls, which operators know from etcd's log."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

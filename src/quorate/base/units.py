@@ -1,7 +1,5 @@
 """Time units, and sizes in etcd's human-readable format. Durations are integer nanoseconds throughout the code."""
 
-from __future__ import annotations
-
 from quorate._typing import Final
 
 MICROSECOND: Final = 1_000

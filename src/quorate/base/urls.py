@@ -4,8 +4,6 @@ Source: etcd's client/pkg/types/urls.go and server/embed/config.go. The texts of
 net/url and net packages where etcd passes them on.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Compiled, this allocates nothing. `protowire.varint` reads tables instead, which
 cache. This module is separate because the client does not depend on librt.
 """
 
-from __future__ import annotations
-
 from librt.strings import BytesWriter
 
 

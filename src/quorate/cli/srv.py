@@ -5,8 +5,6 @@ Unless --insecure-discovery is set, `discover` keeps only https endpoints whose 
 Source: etcd's server/etcdmain/util.go, client/pkg/transport/tls.go.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from dataclasses import dataclass

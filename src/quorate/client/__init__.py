@@ -13,8 +13,6 @@ Reading order:
 Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
 """
 
-from __future__ import annotations
-
 from quorate._typing import TYPE_CHECKING, import_module
 
 if TYPE_CHECKING:

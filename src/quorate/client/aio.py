@@ -4,8 +4,6 @@ Responses are the protobuf messages of etcd's API, and failed calls raise EtcdEr
 write whose outcome is unknown is never retried; its error has `maybe_applied` set.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

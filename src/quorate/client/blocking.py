@@ -3,8 +3,6 @@
 The methods take their signatures and docstrings from the asyncio classes. One client may be shared by several threads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Self, overload

@@ -1,7 +1,5 @@
 """Runs a program's callbacks outside the blocking client's event loop, which must stay free to renew leases."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -1,7 +1,5 @@
 """Identifies the caller: the current task, or the thread on whose behalf the blocking client's loop runs the call."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextvars import ContextVar

@@ -19,8 +19,6 @@ The channel also owns two kinds of tasks. Background tasks run until the client 
 effects of a canceled call, and `close` waits for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

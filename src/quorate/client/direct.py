@@ -8,8 +8,6 @@ for one of them serves all.
 This module does not retry. `DirectCall.unprocessed` tells the caller whether a retry is safe.
 """
 
-from __future__ import annotations
-
 import _socket
 import select
 import time

@@ -11,8 +11,6 @@ EtcdError
     SnapshotError           a snapshot is incomplete or corrupt
 """
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate._typing import Final
 from quorate.errors import RpcError

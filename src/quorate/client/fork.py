@@ -1,7 +1,5 @@
 """Keeps a child process from using its parent's connections, loops and threads."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

@@ -1,7 +1,5 @@
 """The key-value and watch methods of the asyncio client. `mirror` and `recipes` are built on them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary

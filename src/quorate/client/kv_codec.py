@@ -1,7 +1,5 @@
 """Encodes etcdctl's most frequent calls without protobuf, whose import takes longer than `etcdctl get`."""
 
-from __future__ import annotations
-
 from quorate._typing import TYPE_CHECKING, Any, Callable, Final, SimpleNamespace
 from quorate.base.protowire import FieldScanner, bytes_field, message_field, varint_field
 

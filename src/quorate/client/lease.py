@@ -10,8 +10,6 @@ If a renewal gets no response for a third of the TTL, the next member is tried. 
 member gets a tenth. A late response to any attempt still counts, so that short waits cannot harm a slow cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One connection of the asyncio client: moves bytes between a socket and `ClientConnection` on the user's loop."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import os

@@ -6,8 +6,6 @@ A read may be retried after any Unavailable error. Other calls are retried only 
 did not process them, or if the server rejected them before executing anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 

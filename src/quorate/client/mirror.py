@@ -10,8 +10,6 @@ same number of keys under the prefix, and none was written after the mirror's re
 store's revision. Older events that arrive later are skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView

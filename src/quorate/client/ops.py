@@ -5,8 +5,6 @@
 Keys and values are `bytes`, or `str` encoded as UTF-8. A version, revision or lease of `None` compares as 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Literal
 

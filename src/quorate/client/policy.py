@@ -4,8 +4,6 @@
 stopped responding. The callers dial, send and sleep. etcdctl imports this module, so it must stay cheap to import.
 """
 
-from __future__ import annotations
-
 import time
 
 from quorate import errors

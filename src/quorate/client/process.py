@@ -1,7 +1,5 @@
 """Threads and event loops that work during interpreter shutdown, and with the green threads of gevent and eventlet."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import sys

@@ -4,8 +4,6 @@ Each waiter creates the key `<name>/<lease ID in hex>`, and the oldest key holds
 the same keys, so their locks and elections exclude those of this library.
 """
 
-from __future__ import annotations
-
 from quorate.client import ops
 from quorate.proto import rpc_pb2 as pb
 

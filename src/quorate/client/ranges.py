@@ -1,7 +1,5 @@
 """Converts keys, ranges, prefixes and leases to the fields of a request."""
 
-from __future__ import annotations
-
 Data = bytes | str
 
 

@@ -3,8 +3,6 @@
 A client that waits for a lock or for leadership has an entry in a queue (`queueing`), and watches only its predecessor.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from functools import partial

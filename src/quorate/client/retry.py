@@ -1,7 +1,5 @@
 """Retries for idempotent operations, which are safe to send again even if their outcome is unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -11,8 +11,6 @@ ClosedError, with or without a timeout.
 After a fork, the first call in the child starts a new loop and thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

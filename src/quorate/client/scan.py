@@ -1,7 +1,5 @@
 """Reads a large range page by page."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -5,8 +5,6 @@ if the digest matches. Devices and pipes are written directly, and a symlink is 
 client/v3/snapshot/v3_snapshot.go.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -6,8 +6,6 @@ For example:
         wait = blocking(Barrier.wait)
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager

@@ -6,8 +6,6 @@ Endpoints without a scheme and unix sockets use TLS if it is configured. `http` 
 in etcd's client, the first endpoint decides for all of them. Source: etcd's client/v3/internal/endpoint.
 """
 
-from __future__ import annotations
-
 import os
 
 from quorate._typing import TYPE_CHECKING, Callable, Sequence

@@ -5,8 +5,6 @@ applies only to blocks in the main thread, and only if the program has no SIGTER
 A forked child does not inherit the handler.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

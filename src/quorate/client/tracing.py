@@ -4,8 +4,6 @@ Spans are created only if the program has imported `opentelemetry.trace`, so oth
 the operation and the server, never keys or values. Streams (watches, keepalives, snapshots) have no spans.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Coroutine
 from functools import cache

@@ -14,8 +14,6 @@ only lag, so a linearizable read must confirm the lower revision.
 The stream requires a leader (`hasleader`), so a partitioned member closes it and the watch fails over.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress

@@ -3,8 +3,6 @@
 Values are rendered and diffed in worker threads, so that a large value does not delay other requests.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from asyncio import to_thread

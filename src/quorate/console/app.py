@@ -1,7 +1,5 @@
 """The console's Starlette application: routes, the session check, and the mapping of exceptions to responses."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Data for the Audit page: one page of the members' merged audit logs. The members check the user's permissions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

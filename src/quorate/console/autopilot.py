@@ -1,7 +1,5 @@
 """Data for the Overview page: the actions and warnings of `etcd --autopilot`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Data for the Backups page: a listing of the archive if its URL is known, and otherwise the members' metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import asdict, replace

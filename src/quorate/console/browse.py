@@ -13,8 +13,6 @@ Three properties of upstream etcd shape the queries:
   ranges are read with concurrent requests instead, which is slower.
 """
 
-from __future__ import annotations
-
 import time
 from asyncio import Task, as_completed, create_task, gather, timeout
 from collections.abc import Callable, Coroutine, Iterable, Iterator

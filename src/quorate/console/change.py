@@ -3,8 +3,6 @@
 Every write is a transaction that takes effect only if its keys have not been modified since the user saw them.
 """
 
-from __future__ import annotations
-
 import time
 from asyncio import Lock
 from collections import deque

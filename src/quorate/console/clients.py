@@ -1,7 +1,5 @@
 """Data for the Clients page: the connections and the slow requests of all members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Render values and diffs for the pages. These functions do no I/O, and can run in worker threads."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from itertools import product

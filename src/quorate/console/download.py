@@ -3,8 +3,6 @@
 The browser requests the file in parts and joins them. So the console holds only one part, and a failure leaves no file.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from starlette.exceptions import HTTPException

@@ -1,7 +1,5 @@
 """Escape Unicode text that would freeze a browser or make a diff misleading."""
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 from unicodedata import category

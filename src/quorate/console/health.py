@@ -1,7 +1,5 @@
 """Data for the Overview and Members pages: the last hour of member metrics, and the findings of `doctor`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Data for the Leases page. etcd lists only the IDs of leases, so the details are looked up for one page at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import re

@@ -4,8 +4,6 @@ A feed survives outages and resumes after a compaction. Pages poll every second 
 connection per page would exhaust the browser's connection limit for the host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import deque

@@ -1,7 +1,5 @@
 """Turn the recorded samples into JSON for the Overview, the Members page and the page of one member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Detect that a cluster has been restored from a backup or replaced since the console last read from it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 

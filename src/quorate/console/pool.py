@@ -4,8 +4,6 @@ Every new client has to log in. Without a pool, each refresh of a page would add
 connections to the list of clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

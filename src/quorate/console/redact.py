@@ -8,8 +8,6 @@ The mask shows the secret's length and a short fingerprint, so that a change is 
 random per-process key, so it cannot be used to guess the secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -15,8 +15,6 @@ The static files contain no data and need no cookie. If a link from another site
 still same-origin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import ipaddress

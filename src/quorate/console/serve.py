@@ -1,7 +1,5 @@
 """Run the console's HTTP server until a signal stops it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Entry point of the console process that `etcd --listen-console-url` starts. See `quorate.runtime.console`."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Data for the Space page: background scans of the usage under a prefix, shared by sessions with the same client."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Encoding of keys in JSON and URLs. Keys are bytes, so they are percent-encoded: `/registry/caf%C3%A9`."""
 
-from __future__ import annotations
-
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from starlette.requests import Request

@@ -1,7 +1,5 @@
 """Users, roles and permissions: data for the Users page, and the ranges that the current user may read."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Base64 decoding for the gateway: standard or URL-safe alphabet, optional padding, and line breaks allowed."""
 
-from __future__ import annotations
-
 import binascii
 import re
 from typing import Final

@@ -4,8 +4,6 @@ A unary response is one JSON object. A stream is a sequence of `{"result":...}` 
 line if it fails. Source: grpc-gateway 2.29, runtime/{handler,errors}.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ as absent. Integers may be quoted and have an exponent, enums are names or numbe
 Go's texts. Source: google.golang.org/protobuf 1.36, encoding/protojson/decode.go.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ base64. Source: google.golang.org/protobuf 1.36, encoding/protojson/encode.go, w
 builds of a program but not in others.
 """
 
-from __future__ import annotations
-
 import json
 from binascii import b2a_base64
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ input is split: no byte is examined more than a few times, and no pattern is amb
 Source: Go 1.26, encoding/json/{scanner,decode,stream}.go.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Generator
 from typing import Final, TypeAlias, cast

@@ -7,8 +7,6 @@ method gets the body's messages as they arrive, up to the first invalid one. Eve
 Source: grpc-gateway 2.29, runtime/mux.go, and the generated api/etcdserverpb/gw/rpc.pb.gw.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 from urllib.parse import unquote

@@ -4,8 +4,6 @@
 becomes `x`. Source: grpc-gateway 2.29, runtime/{context,mux}.go.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

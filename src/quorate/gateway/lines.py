@@ -7,8 +7,6 @@ therefore translated completely, in steps, before any of it is written. The tran
 so all clients of that piece share the work and the memory.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, cast

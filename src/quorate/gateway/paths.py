@@ -1,7 +1,5 @@
 """Path normalization as in Go's ServeMux, which redirects a request to the canonical form of its path."""
 
-from __future__ import annotations
-
 import posixpath
 from typing import Final
 from urllib.parse import quote as url_quote

@@ -3,8 +3,6 @@
 It reports no errors. Whatever is invalid or unusual is left to `gojson` and `decode`, which have Go's rules and texts.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Types and streaming modes come from Quorate's .proto files. The paths are the go
 rpc.proto, v3lock.proto and v3election.proto. Every method is listed, but RangeStream has no path.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.descriptor import MethodDescriptor

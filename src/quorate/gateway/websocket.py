@@ -5,8 +5,6 @@ The status and headers of the response are dropped, so an error arrives as a mes
 Source: github.com/tmc/grpc-websocket-proxy, as etcd's server/embed/serve.go configures it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -6,8 +6,6 @@ for it. Process statistics (memory, file descriptors, CPU) come from the runtime
 A bug in a collector leaves out only that collector's samples. Collectors have no state, so each scrape tries again.
 """
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial

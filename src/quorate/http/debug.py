@@ -12,8 +12,6 @@
 Source: etcd's server/etcdserver/api/etcdhttp/base.go and metrics (expvar), raft's status.go.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

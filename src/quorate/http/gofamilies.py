@@ -1,7 +1,5 @@
 """The Go runtime's metric families, with the Prometheus client's types and help texts. Go dashboards expect them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # ruff: noqa: E501

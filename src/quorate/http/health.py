@@ -6,8 +6,6 @@ and /readyz run named checks, each of which also has its own path. The checks ar
 Source: etcd's server/etcdserver/api/etcdhttp/health.go (3.6).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

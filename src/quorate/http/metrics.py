@@ -10,8 +10,6 @@ library would add 40 ms to every start.
 Source: https://prometheus.io/docs/instrumenting/exposition_formats (version 0.0.4); names from etcd's metrics.go files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from functools import lru_cache

@@ -5,8 +5,6 @@ must match exactly. Any other path gets a 404 with the text of Go's net/http.
 Source: etcd's server/embed/serve.go (accessController) and client/pkg/cors.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

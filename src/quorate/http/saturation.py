@@ -8,8 +8,6 @@ The member computes the averages, because doctor cannot watch for minutes. The w
 interval. A burst, or a compaction or hash that fills the idle time for a while, thus counts only at its average cost.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Source: etcd's server/etcdserver/api/etcdhttp/{version,peer}.go and rafthttp/probing.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

@@ -4,8 +4,6 @@ Adding, moving or dropping a lease takes constant time and leaves no stale entry
 server/lease/lease_queue.go) accumulates stale entries until it is rebuilt in one long step.
 """
 
-from __future__ import annotations
-
 from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Final

@@ -18,8 +18,6 @@ Invariants:
 Source: etcd server/lease/lessor.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -18,8 +18,6 @@ Nothing that protects data is optional: not authentication, the history guard, t
 the status that keeps a member from serving data that is in doubt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial

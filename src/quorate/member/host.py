@@ -1,7 +1,5 @@
 """What an `Assembly` needs from the machine that runs it. The methods are in the order in which it calls them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ an entry only while it sees authentication disabled, so the entry names no user.
 authentication first, all members therefore refuse the entry when they apply it.
 """
 
-from __future__ import annotations
-
 import base64
 from functools import partial
 from typing import Final

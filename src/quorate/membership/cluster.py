@@ -20,8 +20,6 @@ Authorization, peer health, Raft's own configuration and requests to other membe
 Source: etcd's server/etcdserver/api/membership/cluster.go and server/storage/schema/membership.go.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -13,8 +13,6 @@ optional fields omitted, and `<`, `>` and `&` escaped.
 Source: etcd's server/etcdserver/api/membership/member.go and client/pkg/types/{id,urls,urlsmap}.go.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

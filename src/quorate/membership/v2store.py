@@ -18,8 +18,6 @@ top-level names are reported; see `server.boot.v2_keys`.
 Source: etcd's server/etcdserver/api/membership/storev2.go and server/etcdserver/api/v2store.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Final

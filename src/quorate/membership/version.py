@@ -8,8 +8,6 @@ This module has only pure functions and values. Timers, requests to other member
 Source: etcd's api/version/version.go and server/etcdserver/version/{monitor,downgrade}.go; the text form is semver's.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -27,8 +27,6 @@ previous compaction left: etcd skips those entries here, but not on a member tha
 could differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

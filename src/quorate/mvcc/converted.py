@@ -11,8 +11,6 @@ pages, so it is accepted only once it has been compacted.
 Source: etcd 3.4's etcdctl/ctlv3/command/migrate_command.go.
 """
 
-from __future__ import annotations
-
 
 def may_be_converted(main: int, sub: int, create: int, version: int, lease: int) -> bool:
     """Return whether a key's first record looks like a converted one."""

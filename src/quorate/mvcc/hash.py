@@ -17,8 +17,6 @@ index still covers R. Revisions after R do not change the result, and compaction
 start after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,8 +3,6 @@
 Both work in steps and pin nothing, so they never delay a compaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

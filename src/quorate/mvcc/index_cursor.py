@@ -6,8 +6,6 @@ their deletions for up to a minute (see `pins`). After that it fails with COMPAC
 snapshot replaces the store and the new history does not include its revision.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import COMPACTED, FUTURE_REV

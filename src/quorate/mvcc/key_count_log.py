@@ -11,8 +11,6 @@ by key. The log may hold the last reference to a key. So long keys fill a block 
 dropped when they are compacted, or when the keys exceed `count_log_bytes`.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 

@@ -23,8 +23,6 @@ recent ones, which keeps the later pages of a list as cheap as the first. If tha
 range is scanned.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Final
 

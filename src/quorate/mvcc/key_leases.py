@@ -1,7 +1,5 @@
 """The interface through which the store uses the lessor (`lease.lessor`), which is in a higher layer."""
 
-from __future__ import annotations
-
 from mypy_extensions import mypyc_attr
 
 

@@ -5,8 +5,6 @@ one of 1,021 shards, and only that shard is copied. Python's hash of bytes is sa
 that all fall into one shard. For the same reason, the order of iteration differs between processes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import Final, Generic, TypeVar

@@ -11,8 +11,6 @@ successor of its key's previous one. bbolt pages have no checksums, so this is h
 detected. The exception is keys that were `converted` from v2.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Final
 

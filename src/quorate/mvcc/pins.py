@@ -5,8 +5,6 @@ compacted. A compaction that a client waits for is *urgent*. It gives watchers o
 for those that lag just because of a burst. After that time, a range reads its rest into memory if there is room.
 """
 
-from __future__ import annotations
-
 from mypy_extensions import mypyc_attr
 
 from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS

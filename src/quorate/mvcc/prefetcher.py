@@ -5,8 +5,6 @@ If those pages are evicted before they are used, fewer records are read at a tim
 read waits for its page faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar

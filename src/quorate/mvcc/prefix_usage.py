@@ -14,8 +14,6 @@ name, so names are limited to LEVEL_NAME_MAX. Each level counts its own values b
 when the largest value is deleted. A 2 GB database can hold at most 65,000 distinct sizes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -6,8 +6,6 @@ Range requests, `watch` and `hash` need only `StoreReader`. `Store` adds writes.
 imports `watch` and `hash`. Long reads fetch one page at a time and pin their revision (see `index_cursor`, `pins`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.histogram import HASH_SECONDS, Histogram

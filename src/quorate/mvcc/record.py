@@ -17,8 +17,6 @@ Decoders accept fields in any order and skip unknown ones. They raise ValueError
 that knows the source converts into CorruptError.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from librt.strings import BytesWriter

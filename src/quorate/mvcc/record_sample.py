@@ -5,8 +5,6 @@ ones are parsed. The key index then tells whether a pick has been replaced, dele
 it knows when keys were created, pins nothing, and notices the deletion of a million keys without reading their values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

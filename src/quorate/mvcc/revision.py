@@ -12,8 +12,6 @@ Both are non-negative 63-bit integers. The bucket's keys sort like the pairs:
 The meta keys scheduledCompactRev and finishedCompactRev hold a 17-byte revision with sub 0.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from librt.strings import BytesWriter, read_u64_be, write_u64_be

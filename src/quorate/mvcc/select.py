@@ -15,8 +15,6 @@ A caller that reads a long range in parts passes each part to `filter`, or to `s
 request wants a few records sorted by a revision or the version, `Best` finds them from the index alone.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterator
 from heapq import merge

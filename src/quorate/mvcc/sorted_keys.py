@@ -17,8 +17,6 @@ million keys, compiled, against SortedList: a page of 500 keys takes 6 us agains
 us against 4.3 (mostly cache misses in both); loading sorted keys 32 ns per key against 102.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 
 from quorate.mvcc.untracked import untracked

@@ -19,8 +19,6 @@ Invariants:
   been compacted, so startup takes the greatest of the last record's revision and both compaction revisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

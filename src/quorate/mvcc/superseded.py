@@ -8,8 +8,6 @@ block counts its revisions that are still stored, and is dropped with the last o
 positives, but no false negatives.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -4,8 +4,6 @@ A collection visits every element of the lists and sets that it examines, and it
 keys cannot be part of a reference cycle, so the collector need not know them. Reference counting still frees them.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 from typing import Final, TypeVar

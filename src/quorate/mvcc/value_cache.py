@@ -11,8 +11,6 @@ Dropped entries are freed a few per insertion, because freeing 100,000 objects a
 Invariant: a key is in at most one generation, with its current record.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 ENTRY_OVERHEAD: Final = 120

@@ -18,8 +18,6 @@ malformed input, and the caller must then close the connection. They check only 
 Source: etcd server/etcdserver/api/rafthttp/{message_codec,msgappv2_codec}.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from librt.strings import BytesWriter, write_u64_be

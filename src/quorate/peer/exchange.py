@@ -20,8 +20,6 @@ Incoming requests are few and short, so `wire.http1` parses those with h11.
 Not supported: trailers, redirects, upgrades, HTTP/2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

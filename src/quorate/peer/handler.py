@@ -11,8 +11,6 @@ content (see `inbox`). Malformed input from a peer must never stop this member.
 Source: etcd server/etcdserver/api/rafthttp/http.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.auth.needs import ANY_PEER

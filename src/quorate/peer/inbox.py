@@ -3,8 +3,6 @@
 A message from a removed member is rejected with 403, which makes the sender exit. Any other rejection is a 500.
 """
 
-from __future__ import annotations
-
 from mypy_extensions import mypyc_attr
 
 from quorate.base.gotext import to_json

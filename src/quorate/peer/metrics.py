@@ -1,7 +1,5 @@
 """Peer network metrics, under etcd's names (metrics.go in rafthttp, snap and membership)."""
 
-from __future__ import annotations
-
 from quorate.base.histogram import Histogram
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import hex_id

@@ -19,8 +19,6 @@ Source: etcd server/etcdserver/api/rafthttp/transport.go, server/etcdserver/raft
 server/lease/leasehttp/http.go, server/etcdserver/cluster_util.go (promoteMemberHTTP) and corrupt.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

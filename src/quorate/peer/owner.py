@@ -1,7 +1,5 @@
 """The callbacks through which streams and pipelines report to their peer."""
 
-from __future__ import annotations
-
 from mypy_extensions import mypyc_attr
 
 from quorate.membership.version import Version

@@ -18,8 +18,6 @@ responses.
 Source: etcd server/etcdserver/api/rafthttp/{peer,remote,peer_status,urlpick}.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

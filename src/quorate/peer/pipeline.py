@@ -11,8 +11,6 @@ proposal could then be applied twice.
 Source: etcd server/etcdserver/api/rafthttp/pipeline.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

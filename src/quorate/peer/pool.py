@@ -12,8 +12,6 @@ is therefore retried once, if the pool's requests are `idempotent`.
 Source: etcd's client/pkg/transport/timeout_transport.go (1024 idle connections per member), Go's net/http/transport.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@ logs each of these lines twice, because it also probes over its snapshot connect
 Source: etcd server/etcdserver/api/rafthttp/probing_status.go, github.com/xiang90/probing.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Final

@@ -15,8 +15,6 @@ survive. An overdue request is therefore sent again, both on the stream and by e
 success counts. Until the leader responds on the stream again, new requests take both routes at once.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from functools import partial

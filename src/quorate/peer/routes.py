@@ -1,7 +1,5 @@
 """A table of the peer port's routes, for handlers that work on the transport's own requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest

@@ -10,8 +10,6 @@ are removed at the next start.
 Source: etcd server/etcdserver/api/rafthttp/http.go (snapshotHandler), api/snap/db.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

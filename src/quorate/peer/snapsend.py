@@ -8,8 +8,6 @@ Status 204 means that the other member has stored the file and passed the messag
 Source: etcd server/etcdserver/api/rafthttp/snapshot_sender.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final

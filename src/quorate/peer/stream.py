@@ -19,8 +19,6 @@ Raft resends them with each heartbeat until they are acknowledged, so a slow lin
 Source: etcd server/etcdserver/api/rafthttp/stream.go.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -6,8 +6,6 @@ cluster ID. The receiver checks the version first and then the cluster ID.
 Source: etcd server/etcdserver/api/rafthttp/{util,http}.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import SECOND

@@ -11,8 +11,6 @@
 Source: etcd server/lease/leasehttp/http.go, server/etcdserver/{corrupt.go,api/etcdhttp/peer.go}.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Properties of field descriptors that differ between the supported protobuf versions."""
 
-from __future__ import annotations
-
 _LABEL_REPEATED = 3
 
 

@@ -17,8 +17,6 @@ A response can be huge, for example after all keys were deleted, so it is proces
 loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -6,8 +6,6 @@ Unlike etcd's cache, this one never serves one user's response to another, and n
 write has made stale. Source: etcd's server/proxy/grpcproxy/cache/store.go.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from itertools import chain
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ one, it lists only itself. Without an advertised URL, it forwards the cluster's 
 server/proxy/grpcproxy/{cluster,register}.go and client/v3/naming/endpoints.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

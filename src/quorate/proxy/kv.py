@@ -3,8 +3,6 @@
 Source: etcd's server/proxy/grpcproxy/kv.go, client/v3/ordering.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, TypeVar
 

@@ -7,8 +7,6 @@ Source: etcd's server/proxy/grpcproxy/lease.go. That proxy keeps renewing a leas
 request; this one renews only on request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Final

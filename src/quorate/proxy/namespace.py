@@ -3,8 +3,6 @@
 Source: etcd's client/v3/namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorate.client.ranges import prefix_end

@@ -5,8 +5,6 @@ loss of quorum would then break the watch, and resuming fails if its token has e
 a separate stream requires the leader, and watches move only if their member has none while another member has one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress

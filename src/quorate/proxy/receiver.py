@@ -1,7 +1,5 @@
 """A client's watch in the proxy. It selects from the responses of a shared watch what the client asked for."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 Source: etcd's server/etcdmain/grpc_proxy.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -7,8 +7,6 @@ accepts, the client's connection is closed. When either side stops sending, both
 server/proxy/tcpproxy/userspace.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -6,8 +6,6 @@ the proxy also fails over if the member has been silent for `SILENT_S`. For a ca
 that needed quorum count.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ A half-closed stream stays open while it has a watch, as on a member; etcd's pro
 Source: etcd's server/proxy/grpcproxy/watch.go. Unlike there, clients may choose watch IDs and request progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

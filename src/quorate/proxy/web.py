@@ -8,8 +8,6 @@
 Source: etcd's server/proxy/grpcproxy/{health,metrics}.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import ssl

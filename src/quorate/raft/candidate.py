@@ -1,7 +1,5 @@
 """Message handlers of a candidate or pre-candidate."""
 
-from __future__ import annotations
-
 from quorate.raft.core import PRE_CANDIDATE, ROLE_NAMES, Handler, ProposalDropped, Raft, ignore
 from quorate.raft.election import ELECTION, campaign, count_vote
 from quorate.raft.follower import handle_append, handle_heartbeat, handle_snapshot

@@ -18,8 +18,6 @@ lists, and the last of repeated scalars. Anything malformed (bad length, wrong w
 ValueError, never another exception; nesting deeper than MAX_DEPTH is malformed.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

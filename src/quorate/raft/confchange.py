@@ -6,8 +6,6 @@ change leaves. A change produces a new configuration and progress map and does n
 change raises ConfChangeError. A change of member 0 does nothing.
 """
 
-from __future__ import annotations
-
 from quorate.raft.tracker import Configuration, Progress, Tracker
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, ConfChangeSingle, ConfState
 

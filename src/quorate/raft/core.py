@@ -13,8 +13,6 @@ Invariants (paper 5.1, figure 2; thesis 3.8):
 Not implemented: quiescing, and the tracing hooks of etcd-io/raft.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

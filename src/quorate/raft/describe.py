@@ -1,7 +1,5 @@
 """Format Raft types as etcd prints them, for log lines and for etcd-io/raft's test scripts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.gotext import format_list, quote

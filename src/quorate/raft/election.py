@@ -1,7 +1,5 @@
 """Leader election: requesting, granting and counting votes (paper 5.2, 5.4.1; thesis 3.10, 9.6)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.raft.core import LEADER, Raft

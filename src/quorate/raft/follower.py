@@ -1,7 +1,5 @@
 """Message handlers of a follower. A candidate also uses them after it finds a leader of its term."""
 
-from __future__ import annotations
-
 from quorate.raft import confchange
 from quorate.raft.core import FOLLOWER, READ_ONLY_LEASE_BASED, Handler, ProposalDropped, Raft, ignore
 from quorate.raft.describe import describe_conf_state

@@ -1,7 +1,5 @@
 """Message handlers of a leader."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.raft import thrift

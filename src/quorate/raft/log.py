@@ -11,8 +11,6 @@ takes precedence and later overwrites those entries. A received snapshot that is
 the storage is not read until the snapshot is durable.
 """
 
-from __future__ import annotations
-
 from quorate.errors import CorruptError, LostEntriesError
 from quorate.raft.codec import entry_size
 from quorate.raft.logger import INFO, Logger

@@ -3,8 +3,6 @@
 To avoid formatting unwanted lines, callers write `if logger.level <= INFO: logger.info(f"...")`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -18,8 +18,6 @@ MsgStorageApply for the member's own storage. Each carries the responses to deli
 its work is done.
 """
 
-from __future__ import annotations
-
 from quorate.raft import codec, confchange, leader, thrift
 from quorate.raft.core import LEADER, Config, Raft
 from quorate.raft.log import entries_size, log_corrupt

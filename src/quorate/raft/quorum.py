@@ -4,8 +4,6 @@ A joint configuration needs a quorum in both of its halves. An empty half agrees
 configuration is a joint one whose outgoing half is empty.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 INFINITY: Final = 0xFFFFFFFFFFFFFFFF

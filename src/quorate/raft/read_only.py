@@ -9,8 +9,6 @@ A stamp is queued like a request, just before a round of heartbeats. It is a num
 Once it is confirmed, the caller knows that no newer leader existed when it chose that number.
 """
 
-from __future__ import annotations
-
 from quorate.raft.quorum import joint_committed
 from quorate.raft.tracker import Configuration
 from quorate.raft.types import Message

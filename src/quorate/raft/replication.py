@@ -1,7 +1,5 @@
 """Log replication: the leader's appends, snapshots and heartbeats, and how it advances the commit index (paper 5.3)."""
 
-from __future__ import annotations
-
 from quorate.raft.core import Raft
 from quorate.raft.log import payload_size
 from quorate.raft.logger import DEBUG

@@ -3,8 +3,6 @@
 Timeouts and storage reports are messages too, so they pass through the same function.
 """
 
-from __future__ import annotations
-
 from quorate.raft import candidate, follower, leader
 from quorate.raft.core import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, Handler, ProposalDropped, Raft
 from quorate.raft.election import (

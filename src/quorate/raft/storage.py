@@ -10,8 +10,6 @@ snapshot covers the compacted entries. Its index may be anywhere in [offset, las
 After a start under a memory limit, some entries may be an `UnloadedEntry`. They never leave this module.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -15,8 +15,6 @@ While the caller sets `Raft.may_defer`, the heartbeats for a read go only to the
 read. `send_deferred` sends them to the other members too.
 """
 
-from __future__ import annotations
-
 from quorate.raft.core import LEADER, Raft
 from quorate.raft.replication import broadcast_heartbeat, send_heartbeats
 from quorate.raft.tracker import REPLICATE, Progress

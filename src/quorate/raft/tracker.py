@@ -9,8 +9,6 @@ A peer is in one of three states:
 Invariants: match < next, and `match` never decreases during the leader's term.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.raft.quorum import VOTE_WON, joint_committed, joint_vote

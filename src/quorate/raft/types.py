@@ -7,8 +7,6 @@ between an empty field and an absent one, because etcd's encoder omits only the 
 unsigned 64-bit integers, and 0 means "none".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

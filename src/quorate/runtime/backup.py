@@ -7,8 +7,6 @@ the sockets have no names.
 The agent writes its log and its status to stdout, as lines of JSON. The member reads a limited amount at each poll.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -5,8 +5,6 @@ early clients wait in the kernel's backlog instead of being refused. A `Listener
 serve.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Any, Final

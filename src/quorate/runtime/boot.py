@@ -1,7 +1,5 @@
 """Builds a server's components from a member's settings: loads the data directory, or creates it on the first start."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

@@ -8,8 +8,6 @@ The member polls the child when it has written something or exited, but at most 
 A bug in the supervising code kills the child. A new one starts after the backoff of `sched.supervisor`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

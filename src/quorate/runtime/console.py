@@ -4,8 +4,6 @@ The console's sign-in URL is a secret. It is written to a file in the data direc
 member's data can read it. The server log, which may have more readers, gives only the file's path.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

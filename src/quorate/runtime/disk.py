@@ -11,8 +11,6 @@ The methods block. They are called from the loop's thread and from worker thread
 `advise_random`, `prefetch`, `write_behind` and `close` change the state of an `OsFile`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

@@ -3,8 +3,6 @@
 Source: etcd's server/embed/config.go (PeerURLsMapAndToken, GetDNSClusterNames).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.dns import MEMBERS, LookupFailedError, Names, initial_members, service_of

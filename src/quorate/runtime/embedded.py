@@ -1,7 +1,5 @@
 """Runs a member in its own thread, for tests and for programs that embed one."""
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

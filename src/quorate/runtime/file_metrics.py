@@ -4,8 +4,6 @@ A scrape must not wait for a disk, so they are measured periodically in the stor
 measured is left out.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

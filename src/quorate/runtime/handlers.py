@@ -1,7 +1,5 @@
 """Builds a member's HTTP handlers: for peers, for the metrics port, and for clients (including the JSON gateway)."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The real machine under a `member.assembly`: its ports and files, and the optional parts that need them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import Final

@@ -6,8 +6,6 @@ still in its TLS handshake. If all are busy, the new connection is refused. (At 
 even if others are idle.)
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

@@ -9,8 +9,6 @@ Peers and metrics each have their own part of the file descriptors, so that clie
 web ports share the rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

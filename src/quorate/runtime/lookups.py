@@ -7,8 +7,6 @@ concurrent callers with the same query share it.
 `leads_to` checks a peer's address against the names in its certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -9,8 +9,6 @@ the member stops (`fatal`). Requests, connections and optional parts pass theirs
 OSError that is not a storage error is only logged, because it comes from a side job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

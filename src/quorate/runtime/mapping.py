@@ -4,8 +4,6 @@ Python's `mmap` refuses such a length, so this module calls the C library. Mappi
 fault again, and unmapping 1.5 GB of resident pages blocked the event loop for 100 ms.
 """
 
-from __future__ import annotations
-
 import _thread
 import ctypes
 import mmap

@@ -3,8 +3,6 @@
 To embed a member, give `Member` its own loop, or use `MemberThread` (runtime.embedded).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from importlib import import_module

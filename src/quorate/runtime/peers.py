@@ -3,8 +3,6 @@
 `PeerDialer` connects a socket to each exchange. As for a listener, a `SocketGroup` moves the bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

@@ -7,8 +7,6 @@ is ready, exits immediately. When the member is ready, it sends READY=1 to syste
 Source: etcd's server/etcdmain/etcd.go, pkg/osutil/interrupt_unix.go, coreos/go-systemd's sdnotify.go.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import resource

@@ -13,8 +13,6 @@ Compiled functions have no Python frames, so their time is attributed to their c
 profile an interpreted member. Sampling runs in a separate thread and does not block the loop.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -1,7 +1,5 @@
 """Queries other members during startup, before the event loop runs. Requests block, and run in parallel threads."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

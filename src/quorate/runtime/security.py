@@ -5,8 +5,6 @@ configureClientListeners). All files are checked before the data directory is lo
 the client port only when it is ready to serve.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from quorate.base.start_error import StartError

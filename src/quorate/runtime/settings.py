@@ -7,8 +7,6 @@ The `etcd` command fills them from flags, the environment or a file. A program t
 The flag table imports this module on every start, even for --help, so slow imports are deferred.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from contextlib import suppress

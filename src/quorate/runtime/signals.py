@@ -3,8 +3,6 @@
 The kernel delivers a signal to PID 1 only if it has a handler, so the default action is not enough there.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

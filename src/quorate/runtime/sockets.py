@@ -13,8 +13,6 @@ sending side and briefly discards input. Closing with unread input would make th
 would lose the final GOAWAY or response.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """Measures how long each callback (a "step") blocks the event loop, for metrics, /debug/vars and a warning."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from typing import Final

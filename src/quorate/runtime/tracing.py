@@ -8,8 +8,6 @@ Needs the `tracing` extra. The SDK's threads export the spans in batches.
 Source: etcd's server/embed/config_tracing.go; otelgrpc for the attributes.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from dataclasses import dataclass

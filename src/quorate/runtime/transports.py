@@ -1,7 +1,5 @@
 """What plain and TLS connections both do with the asyncio transport of a socket."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -14,8 +14,6 @@ dashboards stay meaningful. The others are 0.
 The names are those of the Prometheus client library for Go. The values come from /proc/self.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

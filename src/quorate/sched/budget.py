@@ -5,8 +5,6 @@ limit and rejections. Under a memory limit the budgets are small, so some of the
 the budget for proposals borrows from that for requests.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Callable
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError
 from quorate.sched import limit_table, limits

@@ -3,8 +3,6 @@
 `note` needs no clock and writes nothing, so a flood makes it no more expensive. The owner calls `report` regularly.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Callable, Final
 from quorate.base.units import SECOND
 from quorate.sched.limit_table import Limit

@@ -10,8 +10,6 @@ Report each action of a limit to `limit_actions`. The manual and `quorate doctor
 requires a case for each declaration.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.sched import limits
 

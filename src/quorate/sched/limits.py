@@ -5,8 +5,6 @@ After a change, run `make docs`. tests/unit/sched/test_limits_doc.py then names 
 docs/reference/limits.md that you must edit by hand.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.base.units import MILLISECOND, SECOND
 

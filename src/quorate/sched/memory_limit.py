@@ -6,8 +6,6 @@ others leave free of one pool (`budget.Pool`). What remains is for the program, 
 cache.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.sched.limits import MIB
 

@@ -9,8 +9,6 @@ inline instead, and asks `slice_end` when to stop. After the iteration's deadlin
 nothing starves. While the WAL thread is in fsync, only consensus steps run, because that thread needs the GIL.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

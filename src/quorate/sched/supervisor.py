@@ -4,8 +4,6 @@ Code that catches an unexpected exception passes it here. If `errors.is_fatal` h
 `member.assembly` says which parts are optional.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar

@@ -9,8 +9,6 @@ bytes by the end of its name. The values are global, because containers such as 
 settings.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.sched.limits import KIB, MIB, WATCH_RESPONSE_BYTES
 

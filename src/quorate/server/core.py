@@ -15,8 +15,6 @@ exactly once, possibly before the call returns, through a `Completion` or a call
 RpcError. A write is acknowledged only after its entry is durable on a quorum and applied here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The simulator's command line: run seeds on all cores and report failures and totals."""
 
-from __future__ import annotations
-
 import argparse
 import gc
 import multiprocessing

@@ -3,8 +3,6 @@
 Not modeled: empty ranges, users without a password, and two permissions of one role that start at the same key.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode
 from dataclasses import dataclass, field, replace
 from typing import Final

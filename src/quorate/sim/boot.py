@@ -1,7 +1,5 @@
 """Start a member in a simulated process: the production assembly, on a simulated host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.api.services import Services

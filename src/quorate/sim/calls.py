@@ -9,8 +9,6 @@ call, and the client gets UNAVAILABLE after a delay, unless its deadline expires
 `queued_bytes` stays high until the client reads what has arrived.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

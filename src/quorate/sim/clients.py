@@ -10,8 +10,6 @@ A client is root by its certificate, unless it is given another user. If a clien
 refused, it logs in again at any member, and all clients of that user continue with the new token.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Generator
 

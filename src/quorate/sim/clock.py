@@ -11,8 +11,6 @@ job. Disk time used by the job delays its `done` callback. A crash during the de
 Node.crash).
 """
 
-from __future__ import annotations
-
 import random
 import zlib
 from collections import deque

@@ -7,8 +7,6 @@ A run checks this between faults and at its end. `observer` compares members wit
 compares what requires reading their whole history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from functools import partial
 from typing import Final

@@ -20,8 +20,6 @@ Faults:
 Directories can be renamed. Permissions and concurrent access are not simulated.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

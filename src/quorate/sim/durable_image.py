@@ -5,8 +5,6 @@ random mode decides whether no writes survive, all of them, a common prefix, or 
 prefix of the length changes survives.
 """
 
-from __future__ import annotations
-
 import mmap
 import random
 from contextlib import suppress

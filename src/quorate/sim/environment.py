@@ -1,7 +1,5 @@
 """The state that all parts of a run share: the plan, clock, network, random streams, event log, history and models."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from typing import Final

@@ -4,8 +4,6 @@ All faults are survivable. Any number of members may crash at once, because sync
 reports an error exits and restarts from its data. Membership changes are in `operators`.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

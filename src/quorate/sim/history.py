@@ -1,7 +1,5 @@
 """The clients' history: operations with their times and outcomes, and the responses that each watcher received."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count

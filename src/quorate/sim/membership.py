@@ -4,8 +4,6 @@ It shares no code with the server's membership package. A change that is invalid
 because a conflicting change was committed first.
 """
 
-from __future__ import annotations
-
 import json
 from bisect import bisect_right
 

@@ -8,8 +8,6 @@ All other peer traffic, including snapshots, uses the connections of `wires`. Th
 transport or sends Raft messages over connections too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -7,8 +7,6 @@ server, so the unit tests of transactions and ranges also use it as their refere
 Only a transaction's response has headers, with revisions. Users and roles are in `auth_model`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

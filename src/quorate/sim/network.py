@@ -7,8 +7,6 @@ As with TCP, a message arrives intact or not at all, and a forwarded proposal is
 a second write.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ uses virtual time. `boot` starts the member in the process. Members communicate 
 (`wires`), optionally with lossy delivery of single Raft messages (`messages`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Final

@@ -16,8 +16,6 @@ members are compared with these after every batch of entries. Its whole state is
 snapshot, and after a sample of the batches.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter, defaultdict
 from typing import Final

@@ -4,8 +4,6 @@ They make one change at a time. If a change's outcome is unknown, they look it u
 member has a machine, which `Nemesis.supervise` starts once the addition is applied, so no member stays unstarted.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -4,8 +4,6 @@ This is swarm testing: each kind of fault is randomly enabled or disabled for a 
 frequent fault does not hide another, and some runs have long periods without faults.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

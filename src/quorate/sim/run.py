@@ -1,7 +1,5 @@
 """The phases of one seed: inject faults, require progress from a quorum alone, heal all members, check the history."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND

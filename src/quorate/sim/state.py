@@ -3,8 +3,6 @@
 Members that equal the model also equal each other. The comparison fills none of the member's caches.
 """
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 from quorate.mvcc.revision import revision_key

@@ -4,8 +4,6 @@ Neither may change a result, so the model ignores both. Small values make a shor
 inputs, and different values make members take different paths for the same entry.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -7,8 +7,6 @@ timeouts, or breaks at random. A dial reaches the process that listens at the UR
 be the new member or still the old one.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

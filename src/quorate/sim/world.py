@@ -1,7 +1,5 @@
 """All members of one run, across restarts, and the lookup of members by ID and URL."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.units import MILLISECOND

@@ -7,8 +7,6 @@ separate because `defrag` depends on `BatchedDb`, and `Backend` depends on `defr
 Uncommitted changes are dropped when the backend is closed. They are replayed from the WAL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ A batch maps each bucket to its changes: a key to its new value, or to None if t
 `merge` apply such changes to pairs read from the file.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import islice
 

@@ -26,8 +26,6 @@ A failed commit is fatal (`loop.fatal`) and is never retried, because the state 
 start. Corruption in the file is fatal too. Nothing is committed after a fatal error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

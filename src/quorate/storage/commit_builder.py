@@ -4,8 +4,6 @@ The batch is frozen, so it can be iterated across steps without copying it first
 first. The remaining keys mostly ascend, which is the fast path of `Bucket.append`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from itertools import islice
 from typing import Final

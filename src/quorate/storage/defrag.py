@@ -22,8 +22,6 @@ cause entries to be applied twice (etcd issue 14685). An I/O error on the copy o
 during the rename, corruption found in the database, or a failed assertion is fatal to the member.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from heapq import merge

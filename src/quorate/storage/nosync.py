@@ -4,8 +4,6 @@ The files forward every call except `sync` while `no_sync` is set. The next real
 durable. A large copy is still written out in parts, because one long fsync would delay other writes to the disk.
 """
 
-from __future__ import annotations
-
 from quorate.interfaces import Disk, File
 
 

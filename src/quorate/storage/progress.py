@@ -1,7 +1,5 @@
 """Logs the progress of work on a whole database, which can take minutes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.gotext import format_duration

@@ -9,8 +9,6 @@ meanwhile, the operating system frees the rest. A file that has another hard lin
 being read, is closed without truncating it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

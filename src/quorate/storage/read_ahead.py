@@ -4,8 +4,6 @@ The scan's range is divided into windows, which follow the B+tree and not the fi
 window and the next one are cached. After the first miss, the reader thread works several windows ahead.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A database received with a snapshot from the leader, open for reading until the backend adopts it."""
 
-from __future__ import annotations
-
 from quorate.interfaces import Disk, Log, Loop
 from quorate.storage.bolt.db import Db
 from quorate.storage.view import ReadView

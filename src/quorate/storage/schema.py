@@ -16,8 +16,6 @@
 Example: lease 0x10 with 60 seconds is stored at 0000000000000010 as 0810 103c.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -10,8 +10,6 @@ record is added to the WAL, and only snapshots recorded in the WAL are used. An 
 and the next older one is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ pages cannot be reused while it is open, so it must be closed, on the event loop
 amounts in steps: `scan` and `cursor` with a `ReadAhead`, and `chunks` in a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from google_crc32c import extend

@@ -24,8 +24,6 @@ fdatasync must write too. Small writes therefore write zeros ahead of the record
 time of an fdatasync.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from typing import Final

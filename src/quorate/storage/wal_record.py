@@ -17,8 +17,6 @@ SNAPSHOT{0, 0} instead of STATE. A segment is named `%016x-%016x.wal`, after its
 first entry that it may hold.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import google_crc32c

@@ -4,8 +4,6 @@ Each record stores the running checksum, so reading can resume after damage: a r
 is stored in the record before it. Only the first record after a stretch without any cannot be verified.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Embedded members that form one cluster, in one process."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Parses the keywords of an embedded member: etcd's flags with underscores for dashes, checked as `etcd` does."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """One embedded member, for tests and for programs that include their own etcd."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -4,8 +4,6 @@ A user's processes share an empty file in the temporary directory. A lock on its
 the process. If that file is unusable, reservations hold only within each process.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -3,8 +3,6 @@
 The extensions that Go uses for verification are parsed. The others are only checked for their critical flag.
 """
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from quorate.tls import TlsError, der

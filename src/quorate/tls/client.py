@@ -4,8 +4,6 @@ OpenSSL's own verification is off. The context's sockets and SSL objects verify 
 application data is sent or received. So the context works unchanged with asyncio, uvloop and http.client.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

@@ -3,8 +3,6 @@
 A chain starts with the leaf and ends with the trusted certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ipaddress import ip_address
 

@@ -4,8 +4,6 @@ An element is: | tag, 1 byte | length: below 0x80, or 0x80 + n followed by n byt
 Every function raises ValueError for malformed input.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 BOOLEAN = 0x01

@@ -1,7 +1,5 @@
 """The names in a certificate, and whether they match a host. Source: VerifyHostname in Go's crypto/x509."""
 
-from __future__ import annotations
-
 import re
 
 from quorate.base.addresses import Address, parse_address

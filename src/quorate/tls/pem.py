@@ -3,8 +3,6 @@
 Source: Go's crypto/tls (X509KeyPair) and crypto/x509 (root_unix.go), and etcd's client/pkg/tlsutil.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

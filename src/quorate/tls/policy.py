@@ -1,7 +1,5 @@
 """Restricts a context of the `ssl` module to some TLS versions and cipher suites."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Checks that one certificate has signed another. Source: CheckSignatureFrom in Go's crypto/x509."""
 
-from __future__ import annotations
-
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa

@@ -1,7 +1,5 @@
 """The validity periods of certificate chains and CAs. The X.509 parser is imported only when it is needed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

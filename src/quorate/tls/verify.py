@@ -6,8 +6,6 @@ leaf's key usage play no part. Any certificate of the pool is trusted, including
 With `quick`, verification raises OverBudgetError instead of doing more work than an ordinary chain needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 

@@ -4,8 +4,6 @@
 `tick` enforces the time limits.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Callable, Final
 from quorate.base.units import SECOND
 from quorate.sched.limit_actions import CLOSED

@@ -6,8 +6,6 @@ h11 can do this too, but there each chunk costs as much as a request, and all tr
 Here the trailer fields are dropped without being parsed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import h11

@@ -11,8 +11,6 @@ refused, or its ID is above the GOAWAY's last stream), the call ends with `unpro
 another connection.
 """
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate._typing import Callable, deque
 from quorate.errors import RpcError

@@ -3,8 +3,6 @@
 Closed connections are added up by user and host, so that a script that connects for each request is visible too.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.wire.endpoint import Endpoint

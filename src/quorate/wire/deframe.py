@@ -1,7 +1,5 @@
 """Reassemble gRPC messages from a stream's DATA frames. Used by both the server and the client."""
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.errors import RpcError
 from quorate.wire import grpc

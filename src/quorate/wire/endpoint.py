@@ -1,7 +1,5 @@
 """The interface between a socket in the runtime and the sans-IO state of its connection, for any protocol."""
 
-from __future__ import annotations
-
 from quorate._typing import Callable, Final
 from quorate.sched.budget import Budgets, Holder
 from quorate.sched.limit_actions import CLOSED

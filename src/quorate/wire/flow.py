@@ -17,8 +17,6 @@ Invariants:
 A receive window is replenished when half of it is used, unless the stream is paused or `window_withheld` is set.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Any, Final, deque
 from quorate.sched.budget import Allocation
 from quorate.sched.limit_table import CONTROL_FRAMES

@@ -6,8 +6,6 @@ A SETTINGS acknowledgment is 00 00 00 | 04 | 01 | 00 00 00 00. Numbers and names
 Frames are parsed in place in `http2`.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 from quorate.sched.limit_table import Limit
 

@@ -6,8 +6,6 @@ The message 0a 01 6b is sent as 00 00 00 00 03 0a 01 6b. The format is from grpc
 texts are those of grpc-go 1.82, which etcd 3.7.4 uses.
 """
 
-from __future__ import annotations
-
 from quorate import errors
 from quorate._typing import Final
 from quorate.base.gotext import quote

@@ -4,8 +4,6 @@ Compression runs on the loop, so its cost is bounded. gRPC marks each message as
 would cost too much is sent uncompressed. A long response that is produced in parts is compressed part by part.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final
 

@@ -16,8 +16,6 @@ The encoder uses only static indexes and literals without indexing. A block ther
 constant blocks are built once. Strings are not Huffman-coded: they are short, so it would cost more than it saves.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Any, Final, TypeVar
 from quorate.base.protowire import varint
 from quorate.sched.limit_table import HEADER_BLOCK

@@ -1,7 +1,5 @@
 """The constants of HPACK: the static table and the Huffman code (RFC 7541, appendices A and B)."""
 
-from __future__ import annotations
-
 from quorate._typing import Final
 
 STATIC_TABLE: Final[list[tuple[bytes, bytes]]] = [

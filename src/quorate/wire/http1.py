@@ -10,8 +10,6 @@ that takes longer than `slice_ns` continues in the next iteration.
 A handler can `upgrade` the connection. Everything after that is a streamed body in each direction.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ clients send, in 4 µs. httptools (llhttp) needs 3 µs, but accepts some heads t
 would need the same checks around it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 The bytes are those that h11 would write, but h11 needs more time for a response than the member needs for a get.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -23,8 +23,6 @@ charged by `AbuseLimits` and bounded by `FlowControl`.
 Not implemented: priorities (parsed and ignored), server push (refused), and a dynamic table for outgoing headers.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Callable, Final
 from quorate.sched import limit_table
 from quorate.sched.limit_actions import CLOSED

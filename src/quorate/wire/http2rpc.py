@@ -4,8 +4,6 @@ As in grpc-go, a unary call is dispatched as soon as its message is complete. It
 queued as constant blocks and the message, which are copied only once, by `take_output`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

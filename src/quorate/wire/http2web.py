@@ -3,8 +3,6 @@
 Upstream etcd serves these only over TLS, not on a plaintext port.
 """
 
-from __future__ import annotations
-
 from quorate.sched.limit_actions import CANCELED, REFUSED
 from quorate.sched.limit_table import HTTP_BODY
 from quorate.wire import frames

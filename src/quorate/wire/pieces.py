@@ -1,7 +1,5 @@
 """Queues of unsent bytes. The queues of different clients can share one buffer (a `Piece`)."""
 
-from __future__ import annotations
-
 from quorate._typing import deque
 from quorate.sched.budget import Allocation, Budget
 from quorate.sched.limits import Limits

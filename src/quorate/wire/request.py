@@ -5,8 +5,6 @@ block, and a repeated block costs one lookup. The order of checks is grpc-go's (
 server.go).
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate import errors

@@ -4,8 +4,6 @@ The transport creates one `ServerCall` per stream and looks up its method by pat
 frames or connections, and the transport never parses a service's messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

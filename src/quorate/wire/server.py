@@ -19,8 +19,6 @@ acknowledgment of this ping is delayed until BDP_SAMPLE_BYTES have been sent, da
 The client only uses it to enlarge its windows. All other pings, such as keepalive pings, are acknowledged immediately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -9,8 +9,6 @@ Streams beyond STREAMS_BASE are charged to the budget for requests. The allowanc
 others too, because they can take much of a small member's memory.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.sched.budget import Budget

@@ -4,8 +4,6 @@ A request only increments counters. Rates come from copies of the counters, take
 timer. Bytes are those of the protobuf messages, as in etcd's metrics.
 """
 
-from __future__ import annotations
-
 from quorate._typing import Final
 
 RATE_NS: Final = 10_000_000_000  # rates cover between one and two such periods

@@ -5,8 +5,6 @@ immediately or later: with one `respond`, or with `start`, any number of `write`
 event loop and never block. After either side has ended the reply, all its methods are no-ops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

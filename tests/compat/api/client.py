@@ -1,7 +1,5 @@
 """A client that records a server's responses, so that two servers can be compared."""
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A client for invalid input: it sends hand-built HTTP/2 requests and raw bytes."""
 
-from __future__ import annotations
-
 import socket
 import time
 from dataclasses import dataclass

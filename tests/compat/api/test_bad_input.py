@@ -1,7 +1,5 @@
 """Quorate answers invalid input with upstream etcd's error or closes the connection, and then keeps serving."""
 
-from __future__ import annotations
-
 import gzip
 import random
 import struct

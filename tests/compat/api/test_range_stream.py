@@ -1,7 +1,5 @@
 """KV.RangeStream, compared message by message with upstream etcd 3.7."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ masked. A line in which etcd 3.5.1 differs from later versions, which Quorate fo
 reason, and must differ from 3.5.1's. DIFFERENCES_3_7 lists the differences from etcd 3.7.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A simulated member with its API services, which tests call as a client would."""
 
-from __future__ import annotations
-
 from quorate.errors import RpcError
 from quorate.interfaces import Disk
 from quorate.proto import rpc_pb2 as pb

@@ -3,8 +3,6 @@
 A new token is valid on every member, every member enforces permissions, and Raft snapshots include the users.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

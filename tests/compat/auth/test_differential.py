@@ -6,8 +6,6 @@ users, without a token and with invalid tokens.
 The default run is short. QUORATE_AUTH_OPERATIONS=20000 runs the long form, and QUORATE_SEED selects another walk.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Authentication stays enforced when a data directory moves between upstream etcd and Quorate."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

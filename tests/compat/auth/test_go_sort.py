@@ -1,7 +1,5 @@
 """`go_sorted` arranges equal items as Go's `sort.Sort` does, which decides the stored order of a role's permissions."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

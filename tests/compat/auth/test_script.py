@@ -1,7 +1,5 @@
 """A script that sets up authentication with upstream's etcdctl gives the same results on Quorate and on etcd."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Secrets are never logged, and other users of the machine cannot read the data files."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

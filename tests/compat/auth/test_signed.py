@@ -1,7 +1,5 @@
 """Upstream etcd and Quorate accept each other's signed tokens, and both exit on invalid token options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Creates users and roles on a member, and reads and writes as those users."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import grpc

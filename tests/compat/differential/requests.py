@@ -11,8 +11,6 @@ data, or accepts what Quorate refuses (see docs/reference/compatibility.md):
 - HashKV at the revision of a compaction, which returns the hash that the compaction has computed.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

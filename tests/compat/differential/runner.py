@@ -14,8 +14,6 @@ differences:
     responses to progress requests                           depend on timing
 """
 
-from __future__ import annotations
-
 import hashlib
 import queue
 import re

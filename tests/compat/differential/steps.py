@@ -4,8 +4,6 @@ A lease that could expire during the test is revoked in the step that granted it
 same instant on both servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hypothesis import strategies as st

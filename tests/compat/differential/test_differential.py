@@ -3,8 +3,6 @@
 The default run is short. `make differential` runs this module with a high QUORATE_DIFFERENTIAL_EXAMPLES.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing

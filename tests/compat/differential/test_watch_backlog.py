@@ -3,8 +3,6 @@
 Each scenario runs on a new member of each kind, so the revisions are equal.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TypeVar

@@ -6,8 +6,6 @@ revisions into responses differently, so only the flattened events are compared.
 and QUORATE_SEED is the first one.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import threading

@@ -1,7 +1,5 @@
 """Watch clients that read only when the test tells them to, and the checks of what they received."""
 
-from __future__ import annotations
-
 import queue
 import zlib
 from collections.abc import Iterable, Sequence

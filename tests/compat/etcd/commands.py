@@ -1,7 +1,5 @@
 """Runs the `etcd` command, writes its configuration file, and reads its errors."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where etcd 3.7 differs from 3.5.1 in flags and messages, Quorate follows 3.7."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

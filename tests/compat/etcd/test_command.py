@@ -1,7 +1,5 @@
 """When `etcd` exits without starting a member, its stdout, stderr and exit status match upstream's."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The config file: values, types and error messages, compared with upstream etcd's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Quorate's flag table matches upstream's --help, and the help and docs generated from the table are correct."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Go's flag syntax: accepted forms, value parsing and error messages."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

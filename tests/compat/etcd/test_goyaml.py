@@ -3,8 +3,6 @@
 Every file here has an invalid setting, so no member starts. Upstream's error message shows how it read the value.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Connections to loopback addresses always bypass the proxy. The tests therefore u
 machine but is not a loopback address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import os

@@ -1,7 +1,5 @@
 """With --config-file, a member names the variables of Quorate's own settings that it ignores."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

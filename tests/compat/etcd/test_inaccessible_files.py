@@ -1,7 +1,5 @@
 """If a file cannot be read or created, each command names the operation and the file as etcd 3.7.4 does."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Quorate logs the same lines as upstream etcd for requests, failed Raft entries and invalid --log-outputs."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tools that look for etcd's process find a member, and none of its child processes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import closing

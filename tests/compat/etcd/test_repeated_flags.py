@@ -1,7 +1,5 @@
 """A flag that is given more than once has the same value as in upstream's programs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """--auto-compaction-retention is read as in etcd, with a warning if the result is surprising."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

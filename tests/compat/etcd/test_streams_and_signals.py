@@ -1,7 +1,5 @@
 """Commands handle closed or full standard streams and ignored signals as Go programs do."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How `etcd` handles hand-written settings: values with units, unknown or removed names, duplicates and secrets."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Starts a member with authentication enabled, and invalidates its tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

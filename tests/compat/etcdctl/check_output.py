@@ -1,7 +1,5 @@
 """Reads the output of `etcdctl check`, whose figures depend on the host."""
 
-from __future__ import annotations
-
 import re
 
 _ENDING = re.compile(

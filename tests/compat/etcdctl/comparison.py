@@ -10,8 +10,6 @@ history. The first setup is the reference.
     upstream    Quorate     ServerComparison
 """
 
-from __future__ import annotations
-
 import os
 import re
 import select

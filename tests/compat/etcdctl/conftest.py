@@ -1,7 +1,5 @@
 """Fixtures that start the compared servers once for each test module."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -7,8 +7,6 @@ checks that the tests in `ELSEWHERE` exist, and fails if upstream's help has an 
 `python -m tests.compat.etcdctl.matrix` prints the table.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import subprocess

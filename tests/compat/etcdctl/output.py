@@ -1,7 +1,5 @@
 """Normalizes the output of etcdctl, so that runs against different servers can be compared."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The full-length checks run only before a release.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.compat.etcdctl.check_output import check_verdict, without_figures

@@ -1,7 +1,5 @@
 """The rate and the verdict of `etcdctl check perf`, in virtual time and with given latencies."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """etcdctl's administration commands, such as lease, member, snapshot and auth, print the same as upstream's."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from pathlib import Path

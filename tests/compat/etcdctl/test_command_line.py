@@ -1,7 +1,5 @@
 """How etcdctl handles flags, environment variables, help and endpoints, and what it imports at startup."""
 
-from __future__ import annotations
-
 import ast
 import json
 import subprocess

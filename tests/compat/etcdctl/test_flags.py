@@ -1,7 +1,5 @@
 """Tests of --debug, and of the global etcdctl flags that need TLS, DNS SRV records or an unresponsive server."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

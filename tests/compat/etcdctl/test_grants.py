@@ -1,7 +1,5 @@
 """A grant that lowers a permission takes effect, through etcdctl and the Python client, and doctor finds old ones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

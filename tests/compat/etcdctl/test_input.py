@@ -1,7 +1,5 @@
 """etcdctl parses interactive input and environment variables as upstream's etcdctl does."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

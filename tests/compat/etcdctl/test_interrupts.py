@@ -1,7 +1,5 @@
 """Ctrl-C at any point of `etcdctl lock` releases the lock."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator
 from itertools import count

@@ -1,7 +1,5 @@
 """put, get, del, txn and compaction print the same as upstream's etcdctl."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

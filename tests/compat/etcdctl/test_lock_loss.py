@@ -1,7 +1,5 @@
 """`etcdctl lock` and `elect` notice when they lose the lock, and only then. They release it despite failures."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import closing

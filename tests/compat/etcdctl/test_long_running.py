@@ -1,7 +1,5 @@
 """Tests of the etcdctl commands that run until interrupted: watch, lock, elect, lease keep-alive and make-mirror."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Every command and flag of upstream's etcdctl is tested, either here or by a test that matrix.py names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`make-mirror` writes only under its destination prefix, and exits only if it has missed a change."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The offline commands snapshot status, snapshot restore and defrag --data-dir, compared with etcdctl 3.5."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`etcdctl get --stream`, compared with upstream's etcdctl 3.7."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Long-running etcdctl commands survive a lost connection and an expired token."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """How an etcdctl call ends when the process is paused or a member hangs."""
 
-from __future__ import annotations
-
 import socket
 import time
 

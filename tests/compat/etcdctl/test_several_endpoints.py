@@ -1,7 +1,5 @@
 """A command that asks several endpoints reports each of them, also if the login fails at one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from subprocess import CompletedProcess

@@ -1,7 +1,5 @@
 """`etcdctl snapshot save` handles different destinations: files, symlinks, pipes and full disks."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import resource

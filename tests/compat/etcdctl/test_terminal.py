@@ -1,7 +1,5 @@
 """Interactive features of etcdctl: shell completion, and progress bars and hints that appear only on a terminal."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

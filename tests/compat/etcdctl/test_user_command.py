@@ -1,7 +1,5 @@
 """The command of `lock` and `watch` inherits the same descriptors, environment and ignored signals as upstream's."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

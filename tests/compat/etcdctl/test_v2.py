@@ -4,8 +4,6 @@ Upstream's etcdctl runs against an upstream server with the v2 API enabled. Quor
 against both that server and Quorate.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

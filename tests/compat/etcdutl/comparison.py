@@ -1,7 +1,5 @@
 """Runs Quorate's etcdutl and upstream's side by side, in separate directories with the same files."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

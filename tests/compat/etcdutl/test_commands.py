@@ -1,7 +1,5 @@
 """Every etcdutl command and flag has upstream's stdout, stderr and exit status, including on failure."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.request

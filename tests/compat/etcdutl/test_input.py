@@ -1,7 +1,5 @@
 """etcdutl accepts compressed snapshots, equivalent forms of a peer URL, and directories that hold only lost+found."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import lzma

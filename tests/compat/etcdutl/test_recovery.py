@@ -4,8 +4,6 @@ The tests restore snapshots into Quorate and etcd clusters, recover from the los
 members from data directories that were copied under load.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """`etcdutl verify` reports what is corrupt and where, and sets its exit status accordingly."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -5,8 +5,6 @@ responses again. Only values that must differ are normalized: IDs (by order of a
 hashes and tokens. Everything else is compared byte for byte, including the order of keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json

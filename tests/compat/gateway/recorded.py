@@ -4,8 +4,6 @@ Each is (name, path, body, options). The body is JSON text, or a function of ear
 `method`, `headers` and `keep`, the name under which the response is saved.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A fake HTTP response that records what the gateway writes."""
 
-from __future__ import annotations
-
 from quorate.wire.web import Field, HttpReply
 
 

@@ -1,7 +1,5 @@
 """How the JSON gateway handles large responses, too many concurrent calls, and responses that it cannot convert."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The gateway over TLS and HTTP/2, where requests and responses stream at the same time."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator

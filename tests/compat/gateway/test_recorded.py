@@ -1,7 +1,5 @@
 """Valid and invalid requests to every gateway method get the responses recorded from etcd 3.7.4."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

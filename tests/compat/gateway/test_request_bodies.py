@@ -3,8 +3,6 @@
 The tests use a fake clock that advances only when the gateway does work.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

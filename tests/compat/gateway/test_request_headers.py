@@ -1,7 +1,5 @@
 """How the gateway interprets the request line and headers, such as timeouts."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.errors import RpcError

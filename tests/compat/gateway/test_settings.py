@@ -1,7 +1,5 @@
 """Tests of the flags that disable the gateway, restrict its allowed hosts and origins, and choose its port."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.compat.gateway.client import KINDS, GatewayClient, expect

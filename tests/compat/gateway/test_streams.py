@@ -1,7 +1,5 @@
 """Streaming calls through the JSON gateway, with request bodies that are sent at once or in chunks."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The gateway's conversion between JSON and protobuf messages, tested without a server."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

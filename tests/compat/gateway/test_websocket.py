@@ -1,7 +1,5 @@
 """WebSocket calls to the gateway of Quorate and of upstream etcd, made with the websocket-client library."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 from base64 import b64decode

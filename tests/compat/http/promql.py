@@ -1,7 +1,5 @@
 """A partial PromQL parser that finds the metric names and label matchers in an expression."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

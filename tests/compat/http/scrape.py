@@ -1,7 +1,5 @@
 """Parses /metrics into metric families with their type, help text and samples."""
 
-from __future__ import annotations
-
 import re
 import urllib.request
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Quorate and upstream etcd both support gzip compression for /metrics and for gRPC calls."""
 
-from __future__ import annotations
-
 import gzip
 import urllib.request
 

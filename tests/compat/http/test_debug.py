@@ -1,7 +1,5 @@
 """/debug/vars, /debug/pprof and /config/local/log, compared with upstream etcd where possible."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

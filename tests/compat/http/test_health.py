@@ -3,8 +3,6 @@
 Some tests use a fake server, and the others compare a real member with upstream etcd.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Iterator

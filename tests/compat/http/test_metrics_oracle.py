@@ -1,7 +1,5 @@
 """Runs the same workload on upstream etcd and Quorate, and compares their /metrics."""
 
-from __future__ import annotations
-
 import urllib.request
 
 import pytest

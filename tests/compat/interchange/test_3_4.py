@@ -1,7 +1,5 @@
 """Quorate opens data directories and snapshots of etcd 3.4.23, and keeps all client-visible state."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import urllib.request

@@ -3,8 +3,6 @@
 Quorate also opens those of 3.5 and 3.6. Rolling back to 3.6 needs a downgrade (tests/e2e/cluster/test_versions.py).
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """bbolt gives a new database the kernel's page size, which is 16 or 64 KiB on many ARM64 machines."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import closing
 from pathlib import Path

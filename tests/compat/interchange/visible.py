@@ -1,7 +1,5 @@
 """Helpers that fill a member with every kind of data, and read back all the state that clients can see."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -3,8 +3,6 @@
 `make kubernetes` builds the binaries once, and names their directory in $QUORATE_KUBERNETES.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

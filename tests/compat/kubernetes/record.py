@@ -4,8 +4,6 @@
 value as base64, kubectl's YAML].
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """`quorate undo` restores a deleted Kubernetes namespace, and `quorate restore --to` restores a whole cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Quorate's tools decode the values that an API server with --storage-compression-config has written."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

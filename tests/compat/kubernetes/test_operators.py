@@ -1,7 +1,5 @@
 """Common Kubernetes operations behave the same on three Quorate members and on three upstream etcd members."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """Ties each case to its declaration, and checks that a limit does not act unseen."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

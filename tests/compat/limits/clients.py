@@ -1,7 +1,5 @@
 """Clients that a test can slow down or stop, for real members and for those in virtual time."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 from collections import defaultdict

@@ -3,8 +3,6 @@
 Where a case goes on after the limit has acted, it applies the remedy.
 """
 
-from __future__ import annotations
-
 import http.client
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

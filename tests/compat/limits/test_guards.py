@@ -1,7 +1,5 @@
 """Each guard acts on an idle member. Where a case goes on after that, it applies the guard's remedy."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The guards that need minutes, or that bound one event-loop iteration."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

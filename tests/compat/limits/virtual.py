@@ -1,7 +1,5 @@
 """A member in virtual time with client connections, for limits that need minutes, or a slow disk."""
 
-from __future__ import annotations
-
 import json
 
 from quorate.base.units import MILLISECOND, SECOND

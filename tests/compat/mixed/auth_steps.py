@@ -1,7 +1,5 @@
 """The steps of the walk that change and read users and roles. Root is never changed, because the walk needs it."""
 
-from __future__ import annotations
-
 import base64
 import random
 

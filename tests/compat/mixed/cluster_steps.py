@@ -1,7 +1,5 @@
 """The steps of the walk that raise alarms, restart members and move the leadership."""
 
-from __future__ import annotations
-
 import signal
 
 from quorate.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """The steps of the walk that read and write keys and leases, and compact the history."""
 
-from __future__ import annotations
-
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.differential.requests import INT64_MAX, INT64_MIN
 from tests.compat.mixed.auth_steps import USERS, any_caller

@@ -1,7 +1,5 @@
 """The processes of a mixed cluster, and calls to them that tell a refusal from an outage."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import time

@@ -4,8 +4,6 @@ A key is an area and a number, such as `a/0017`. User `u0` may always read and w
 Most requests stay in one area and among its first keys, so that they are permitted and meet each other.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ A write that fails in an outage may be applied at any later time, even between t
 write, a failed comparison may therefore be repeated. Members that really differ fail the repetition too.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from collections.abc import Callable

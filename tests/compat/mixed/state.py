@@ -1,7 +1,5 @@
 """Compares the replicated state of all members."""
 
-from __future__ import annotations
-
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.differential.runner import DifferenceError
 from tests.compat.mixed.session import Session

@@ -3,8 +3,6 @@
 Upstream's compaction keeps the tombstone instead of the put (`doCompact` in mvcc/key_index.go). Quorate keeps the key.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import grpc

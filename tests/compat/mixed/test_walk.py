@@ -14,8 +14,6 @@ No member lags while users or roles change, no lease with keys expires, and no m
 of those depend on timing, so the simulator covers them.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

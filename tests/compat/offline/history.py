@@ -1,7 +1,5 @@
 """Snapshot files with every kind of data, created once per process by upstream etcd and by Quorate."""
 
-from __future__ import annotations
-
 import functools
 import mmap
 import tempfile

@@ -1,7 +1,5 @@
 """The snapshot status and restore functions, compared with upstream's etcdutl."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

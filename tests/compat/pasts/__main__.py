@@ -1,7 +1,5 @@
 """Search for pasts with which a migration fails. The exit status is 1 if one does, or if most seeds were not judged."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Follows the guides to migrate and roll back, and checks that the cluster keeps serving what etcd served."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A cluster of old etcd members, and what an operator can do to it."""
 
-from __future__ import annotations
-
 import time
 import urllib.request
 from contextlib import suppress

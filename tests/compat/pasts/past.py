@@ -1,7 +1,5 @@
 """Draws the history of an old cluster from a seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

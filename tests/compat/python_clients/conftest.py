@@ -1,7 +1,5 @@
 """A fixture that connects a python-etcd3 client to a member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 python-etcd3's own test suite is run separately, by tools/etcd3_suite.py.
 """
 
-from __future__ import annotations
-
 import io
 import subprocess
 import sys

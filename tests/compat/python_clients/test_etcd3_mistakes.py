@@ -1,7 +1,5 @@
 """Where python-etcd3 raises for an invalid argument, quorate.compat.etcd3 raises too, and writes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 etcd3gw parses each HTTP chunk as one JSON message. If a message is split over chunks, its watch ends without an error.
 """
 
-from __future__ import annotations
-
 import base64
 import queue
 import random

@@ -6,8 +6,6 @@ data/COMMIT.tar.xz then holds the data directories `stopped` and `killed`, `snap
 what that commit's member returned to a client.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

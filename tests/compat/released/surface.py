@@ -8,8 +8,6 @@ keyword-only. Only what Quorate's own source defines is listed, so the result is
 it with src on PYTHONPATH, because compiled classes have no signatures.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import pkgutil

@@ -4,8 +4,6 @@
 archive is only for this test.
 """
 
-from __future__ import annotations
-
 import json
 import tarfile
 import tempfile

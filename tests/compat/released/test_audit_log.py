@@ -3,8 +3,6 @@
 `data/audit-1.jsonl` is what `scenario` wrote when the format was released. Never record it again.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

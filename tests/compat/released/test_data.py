@@ -1,7 +1,5 @@
 """Data directories and snapshots from earlier Quorate releases still open with the same content (see record.py)."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tarfile

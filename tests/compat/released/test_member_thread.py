@@ -1,7 +1,5 @@
 """`MemberThread` can still be imported and used under the name that it had in earlier releases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorate.runtime.log.zap import ZapLog

@@ -1,7 +1,5 @@
 """Quorate's public Python names, commands and flags match the list in surface.txt."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

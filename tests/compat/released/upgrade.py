@@ -8,8 +8,6 @@ report no error. The backup must be one history without a gap, which both releas
 Failed requests are only reported, because an earlier release may fail some when its leader stops.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """bbolt file compatibility: Quorate reads upstream's files, and upstream's etcd and etcdutl accept Quorate's."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """Quorate and bbolt, in the version that etcd uses, take turns committing to one deep tree."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

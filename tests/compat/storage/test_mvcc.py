@@ -4,8 +4,6 @@ Two cases in which etcd 3.5.1 differs from 3.6 are omitted: 3.5.1 deletes the to
 rejects HashKV at that revision.
 """
 
-from __future__ import annotations
-
 import queue
 import random
 from collections.abc import Iterator

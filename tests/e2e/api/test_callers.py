@@ -1,7 +1,5 @@
 """Each kind of caller tries every registered gRPC method and HTTP route. The result must match its `auth.needs`."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from collections.abc import Callable, Iterator

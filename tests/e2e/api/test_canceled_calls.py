@@ -1,7 +1,5 @@
 """A member keeps running when clients cancel blocking calls (Lock, Campaign, Observe)."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc

@@ -1,7 +1,5 @@
 """Quorate's extensions to etcd's API, such as space usage and the revision at a given time."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Real clients keep watching while users and roles change, until their own user has lost its permission for good."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

@@ -6,8 +6,6 @@ Every client must receive the complete list. With --minutes, the clients repeat 
 the amount read, the probe's latency, the memory of the largest member, and the number of leader changes.
 """
 
-from __future__ import annotations
-
 import argparse
 import selectors
 import time

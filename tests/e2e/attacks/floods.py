@@ -1,7 +1,5 @@
 """Floods of HTTP/2 frames."""
 
-from __future__ import annotations
-
 from quorate.wire import frames
 from tests.e2e.attacks.rig import (
     RawConnection,

@@ -7,8 +7,6 @@ At the end, the server must be running, and its resident memory must never have 
 and reads of the well-behaved client must have succeeded, including several after the attack began.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

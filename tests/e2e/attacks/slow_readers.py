@@ -10,8 +10,6 @@ without waiting for earlier responses, so a long stall counts for all the reques
 watch event is the time from sending the put to receiving its event.
 """
 
-from __future__ import annotations
-
 import math
 import multiprocessing
 import os

@@ -11,8 +11,6 @@ A second table has the rows of tests/e2e/attacks/slow_readers.py: slow and stall
 A third, which the name `floods` selects, has the default rows of bench/floods.py: floods of writes on three members.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import http.client

@@ -4,8 +4,6 @@ The clients open thousands of idle or slow connections, send endless HTTP/1 requ
 logins, and use up its file descriptors.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

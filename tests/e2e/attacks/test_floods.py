@@ -1,7 +1,5 @@
 """A member keeps serving when its client port is flooded with HTTP/2 frames, requests, watches or leases."""
 
-from __future__ import annotations
-
 import threading
 import zlib
 

@@ -1,7 +1,5 @@
 """Malformed and hostile peer protocol messages on a peer port without TLS."""
 
-from __future__ import annotations
-
 import os
 import threading
 

@@ -1,7 +1,5 @@
 """A member's memory stays bounded when clients read responses or send requests slowly, or not at all."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

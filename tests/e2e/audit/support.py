@@ -1,7 +1,5 @@
 """Helpers for members with an audit log."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

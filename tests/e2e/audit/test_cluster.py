@@ -1,7 +1,5 @@
 """The audit log in clusters: it is complete after leader failures, and works alongside upstream members."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

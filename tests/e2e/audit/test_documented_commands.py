@@ -1,7 +1,5 @@
 """Run the commands of docs/operate/audit.md on the one-machine cluster, with TLS and authentication enabled."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from pathlib import Path

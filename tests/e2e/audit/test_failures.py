@@ -1,7 +1,5 @@
 """An audit log that fails, or whose rules change."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The audit records of a member with authentication, and which of them `quorate blame` shows to each user."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

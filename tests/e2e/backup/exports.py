@@ -1,7 +1,5 @@
 """Helpers for the tests of `quorate export` and `quorate import`."""
 
-from __future__ import annotations
-
 import random
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs backup agents as processes, and reads snapshot files without the backup package's own reader."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Helpers for members that write a backup archive or restore from one."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

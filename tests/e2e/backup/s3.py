@@ -1,7 +1,5 @@
 """Local S3 servers for the backup tests: a real MinIO server, and the S3 mock moto with fault injection."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

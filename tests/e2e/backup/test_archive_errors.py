@@ -1,7 +1,5 @@
 """Tests of how the backup commands handle corrupt archives, encrypted archives and invalid input."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

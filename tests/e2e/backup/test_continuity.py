@@ -4,8 +4,6 @@ A backup agent must not append to another cluster's backup history. Members that
 must not form one cluster.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import urllib.request

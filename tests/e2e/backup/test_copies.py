@@ -3,8 +3,6 @@
 The model test of the archive covers the decisions. These tests cover what real members report, and encryption.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests of the option credentials-file in a bucket's URL."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """When a member's agent creates its archive's directory, and what it says when its member stops."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """`quorate export`, and `quorate import --delete-missing` with its revert, on Quorate and on upstream etcd."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """`quorate import` and `quorate undo --import`, on Quorate and on upstream etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ They cover the --backup-* settings, restarts of the agent, backup failover betwe
 --backup-restore-if-empty. `tests.sim.test_backup_agent` tests the timing of takeovers.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

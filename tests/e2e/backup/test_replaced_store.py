@@ -3,8 +3,6 @@
 `tests.sim.archive` and `tests.sim.test_backup_agent` try more stores and moments, and longer absences.
 """
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """Restored data equals the cluster's data, also after failures of members and of the backup agent."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -1,7 +1,5 @@
 """`quorate restore FILE`, with the files that other tools leave behind."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -3,8 +3,6 @@
 The model test of the archive covers the decisions. These tests cover the processes that act on them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pty

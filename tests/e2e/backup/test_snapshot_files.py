@@ -1,7 +1,5 @@
 """`quorate undo --from FILE` and `quorate export --from FILE`, with the snapshots of each version of etcd."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

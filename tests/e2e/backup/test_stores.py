@@ -3,8 +3,6 @@
 The S3 tests run against a MinIO server, or against the S3 mock moto when they inject faults.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import random

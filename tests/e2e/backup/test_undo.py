@@ -1,7 +1,5 @@
 """`quorate undo`, on Quorate and on upstream etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

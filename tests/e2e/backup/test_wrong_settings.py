@@ -1,7 +1,5 @@
 """A wrong backup setting does not stop a member that has data, and is not replaced by a default."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every benchmark subcommand sends and reports the requested number of calls, on upstream etcd and on Quorate."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The measurements with which two builds are compared: CPU time, instructions, and the rows besides Kubernetes'."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

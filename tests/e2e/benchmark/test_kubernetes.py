@@ -1,7 +1,5 @@
 """Runs `python -m bench.kubernetes` with tiny workloads to test its report, response validation and cleanup."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Tests that the benchmark report has the same format and statistics as etcd's Go package pkg/report."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

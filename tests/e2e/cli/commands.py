@@ -1,7 +1,5 @@
 """Helpers that run the `quorate` command from the source tree."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`quorate-certs`: certificate renewal, and the single-member mode (--name, --hosts)."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The completion scripts of `quorate`, run by real shells. zsh, fish and PowerShell are tested if installed."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

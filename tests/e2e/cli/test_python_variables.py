@@ -1,7 +1,5 @@
 """If a parent program's Python variables stop a command, the error names them."""
 
-from __future__ import annotations
-
 import sys
 import tomllib
 from pathlib import Path

@@ -3,8 +3,6 @@
 Some tests run the subcommand as a separate process, and others run it inside the test process.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

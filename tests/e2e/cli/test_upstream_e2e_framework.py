@@ -4,8 +4,6 @@ The framework starts a member on a terminal, with stdout and stderr joined and a
 line, and parses every line as JSON (etcd: tests/framework/e2e, pkg/expect).
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

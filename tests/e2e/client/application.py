@@ -4,8 +4,6 @@ Each response has the mirrored value of `flag`, and whether the lock `job` was h
 start method of multiprocessing and the descriptor of a listening socket.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """One upstream member and one Quorate member, shared by all client tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -8,8 +8,6 @@ CLIENTS is a directory with a subdirectory for each client that pip could instal
 table rows by name prefix, for example "lock".
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

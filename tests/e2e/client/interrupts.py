@@ -3,8 +3,6 @@
 `SignalInjector` simulates a signal in blocking code. `canceled_at` cancels a coroutine at a chosen await.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dis
 import gc

@@ -4,8 +4,6 @@ Arguments: client, action, endpoints. `watch` prints the keys of the events, `lo
 the lock, and `read` prints the outcome of 20 reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

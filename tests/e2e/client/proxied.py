@@ -1,7 +1,5 @@
 """Runs a test with a client that connects through a fault-injecting proxy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

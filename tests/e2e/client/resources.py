@@ -1,7 +1,5 @@
 """Counts the open file descriptors and threads of the test process, to detect leaks."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

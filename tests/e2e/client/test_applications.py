@@ -1,7 +1,5 @@
 """The client inside real programs: web servers, forked workers, green threads and interpreter shutdown."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

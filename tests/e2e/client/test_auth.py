@@ -1,7 +1,5 @@
 """Tests how the client logs in, replaces invalidated auth tokens, and reports permission errors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

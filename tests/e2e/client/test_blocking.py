@@ -1,7 +1,5 @@
 """The blocking client works, and has the same methods and signatures as the asyncio client."""
 
-from __future__ import annotations
-
 import inspect
 import pydoc
 import threading

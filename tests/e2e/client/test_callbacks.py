@@ -1,7 +1,5 @@
 """Mirrors and watches stay correct, or raise, whatever their callbacks and readers do."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

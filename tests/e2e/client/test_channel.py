@@ -1,7 +1,5 @@
 """Tests how the client chooses an endpoint, and how it fails over when a member hangs, is down or is a learner."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import math

@@ -3,8 +3,6 @@
 QUORATE_CHURN sets the number of operations (100,000 in make client-churn). QUORATE_SEED selects another run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests the asyncio client's calls, failover and retries against both upstream etcd and Quorate."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable

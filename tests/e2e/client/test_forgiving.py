@@ -1,7 +1,5 @@
 """Unambiguous input works, and a likely mistake that cannot raise is logged."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import gc

@@ -1,7 +1,5 @@
 """An interrupt or a cancellation at any point leaks no lease, key, task or thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterator

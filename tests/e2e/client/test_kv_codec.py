@@ -1,7 +1,5 @@
 """The lightweight KV codec encodes requests and decodes responses exactly as protobuf does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The client detects lease expiry from the clock, even if the event loop or the keepalive task is not running."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from types import SimpleNamespace

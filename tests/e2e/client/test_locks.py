@@ -1,7 +1,5 @@
 """Locks and elections under faults: there is one holder at a time, and no waiter's key is leaked."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

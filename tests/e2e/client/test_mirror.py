@@ -5,8 +5,6 @@ The mirror must equal the store at the revision that it reports, despite disconn
 QUORATE_MIRROR sets the number of rounds with random faults. QUORATE_SEED is the first round's seed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -3,8 +3,6 @@
 The functions are found by inspection. A new class, parameter or method fails here until the tables know it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

@@ -4,8 +4,6 @@ Competing processes are paused, partitioned and cancelled at random, and their l
 it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED selects another run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Errors and results survive pickle and copy, as a process pool needs."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import pickle

@@ -1,7 +1,5 @@
 """Stalled, aborted or abandoned reads leak no resources in the member or the client."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -3,8 +3,6 @@
 Each watcher must receive exactly the events that a new watch of the whole history returns afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """After a restore without a revision bump, a mirror reloads and a watch raises. A lagging member causes neither."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

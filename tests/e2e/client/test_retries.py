@@ -5,8 +5,6 @@ client has no token to refresh (as with certificate authentication). In the seco
 DeadlineExceeded before the caller's own deadline has passed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

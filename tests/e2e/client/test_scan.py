@@ -1,7 +1,5 @@
 """`scan` reads a range in bounded pages, at one revision."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """On SIGTERM, the client releases its locks and resigns from elections before the process exits."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

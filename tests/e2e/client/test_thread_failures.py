@@ -1,7 +1,5 @@
 """A blocking call ends in time even if the client's thread is stuck or dead, and a working thread is not cut short."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The client and etcdctl with mutual TLS and certificate authentication, against upstream etcd and Quorate."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 The test runs the client in a subprocess, because OpenTelemetry's global tracer provider cannot be unset afterwards.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The client after a fork that runs none of Python's at-fork handlers, as in uWSGI."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

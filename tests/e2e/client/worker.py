@@ -4,8 +4,6 @@ Arguments: endpoint, output file, seed, TTL in seconds. Each output line has the
 system-wide monotonic time. Locks are named after the output file, so only workers that share it compete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Clusters whose members find each other through discovery."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Write load on every member of a cluster, and the check that no acknowledged write is lost."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -4,8 +4,6 @@ A partition is silent, like a pulled cable: connections stay open, no data arriv
 it heals, the held data is delivered, as TCP would retransmit it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import closing, suppress

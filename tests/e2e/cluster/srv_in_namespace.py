@@ -4,8 +4,6 @@ test_discovery runs this script in a network namespace (unshare -rmn). Upstream 
 inside the namespace the test's DNS server can listen on port 53 and act as that resolver.
 """
 
-from __future__ import annotations
-
 import fcntl
 import socket
 import struct

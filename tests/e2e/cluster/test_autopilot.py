@@ -3,8 +3,6 @@
 The rules that decide when autopilot acts are tested in tests/sim/test_autopilot.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """etcd's corruption checks and autopilot's comparison on real processes, also in mixed clusters."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

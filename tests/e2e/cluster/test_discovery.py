@@ -1,7 +1,5 @@
 """Cluster bootstrap by discovery: SRV records, a running cluster, or a v2 discovery service."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

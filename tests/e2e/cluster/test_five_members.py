@@ -1,7 +1,5 @@
 """Tests of how a five-member Quorate cluster handles member failures under write load, and the loss of quorum."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

@@ -1,7 +1,5 @@
 """A member never follows peers of another history, and is not refused by peers of its own."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

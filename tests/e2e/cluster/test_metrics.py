@@ -3,8 +3,6 @@
 The tests of changing values also run against upstream etcd, to confirm the expectations.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """Tests of clusters with both Quorate and upstream etcd members. Either kind can join, lead and send snapshots."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

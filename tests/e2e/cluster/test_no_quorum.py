@@ -1,7 +1,5 @@
 """A member that restarts without quorum serves only requests that need no quorum, and does not report ready."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.error

@@ -1,7 +1,5 @@
 """Cluster operations with upstream's etcdctl: scaling, replacing a failed member, learners and quorum loss."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What clients and operators see of --limit-prefix-growth. The rules are tested in tests/sim/test_prefix_growth.py."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

@@ -3,8 +3,6 @@
 Both servers must be able to start on a recovered directory.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A three-member Quorate cluster serves requests, and keeps its data consistent after the loss of any one member."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

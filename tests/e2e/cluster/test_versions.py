@@ -1,7 +1,5 @@
 """Quorate in clusters with upstream etcd 3.6 and 3.7: upgrade, downgrade, and the versions that members report."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -5,8 +5,6 @@ with Browser() as browser:
     assert browser.until("document.title")
 """
 
-from __future__ import annotations
-
 import base64
 import fcntl
 import itertools

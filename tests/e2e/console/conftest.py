@@ -3,8 +3,6 @@
 Tests that use the console run twice: against a Quorate member and against upstream etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Sample objects of a small Kubernetes cluster, encoded as the API server stores them, for tests and screenshots."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """A member with a million keys, and the requests with which a user browses them in the console."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

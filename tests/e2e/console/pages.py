@@ -1,7 +1,5 @@
 """Signs in to the console in a browser, and opens its pages."""
 
-from __future__ import annotations
-
 import json
 
 from tests.e2e.console.browser import Browser

@@ -3,8 +3,6 @@
 A workload runs for some minutes first, so that the charts have data.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Runs the console as a process, and sends it HTTP requests with or without a session."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests the console's Clients and Audit pages, and the autopilot section of its Overview page."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Tests the console's Backups page and the API that supplies its data."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Browsing and searching the key tree. A level is the list of keys and sub-prefixes directly under a prefix."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Every route of the console needs a session, except the page and its static files."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Downloading a prefix for `quorate import`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The findings on the Overview page, and their runbooks."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

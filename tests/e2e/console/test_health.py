@@ -1,7 +1,5 @@
 """Tests when the console starts and stops polling the members' metrics."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """The console over HTTPS."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which edits get the warning about invalid JSON."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.console.display import json_warning

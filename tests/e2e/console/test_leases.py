@@ -1,7 +1,5 @@
 """Tests the console's Leases page and the API that supplies its data."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from unittest.mock import AsyncMock

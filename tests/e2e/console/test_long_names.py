@@ -1,7 +1,5 @@
 """A name that the console shortens keeps its end, where similar names differ."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

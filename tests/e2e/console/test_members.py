@@ -1,7 +1,5 @@
 """Tests the console's table of members, and the page of each member."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

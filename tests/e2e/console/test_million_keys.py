@@ -1,7 +1,5 @@
 """With a million keys, the console reads only what it shows."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What the console shows to users who may not read everything."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

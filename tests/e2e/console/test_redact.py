@@ -1,7 +1,5 @@
 """Which parts of a value the console masks until the user reveals them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

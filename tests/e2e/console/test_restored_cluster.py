@@ -1,7 +1,5 @@
 """Tests how open console pages behave when the cluster is restored from a backup."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The diffs that the review of an edit shows."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

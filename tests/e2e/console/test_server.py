@@ -1,7 +1,5 @@
 """The console's HTTP API, without a browser: sessions, refused requests, reads and writes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

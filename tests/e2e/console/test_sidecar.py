@@ -1,7 +1,5 @@
 """`etcd --listen-console-url`: the console as a child process of a member."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """The cache of space usage scans for the Space page."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Values are rendered and diffed in worker threads, so that a large value does not block other requests."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable

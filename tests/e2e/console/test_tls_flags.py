@@ -1,7 +1,5 @@
 """A member's console obeys --tls-min-version, --tls-max-version and --cipher-suites."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import subprocess

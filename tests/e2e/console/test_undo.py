@@ -1,7 +1,5 @@
 """Undoing deletions, and finding the revision of a deletion whose response was lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -19,8 +19,6 @@ Anything else is a failure: SILENT (the data differs for none of these reasons),
 MISSED (the member refuses to start, but `etcdutl verify` finds nothing).
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

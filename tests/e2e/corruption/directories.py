@@ -7,8 +7,6 @@ Upstream etcd writes different files each time, so its directory is recorded; ot
 Run this module to record it again.
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import random

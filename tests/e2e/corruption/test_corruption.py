@@ -1,7 +1,5 @@
 """A short run of `make corruption`: a few hundred cases instead of thousands."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

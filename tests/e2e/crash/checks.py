@@ -1,7 +1,5 @@
 """Invariants that are checked on every member once the cluster is no longer disturbed."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

@@ -4,8 +4,6 @@ Each function leaves all members of the cluster started, but does not wait until
 and settings come from `fleet.rng`, so a step's seed reproduces them.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The members of the cluster under test, their state, and the operations on them."""
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -9,8 +9,6 @@ uses every kind of disturbance once before it repeats any. Quiet steps have no w
 power failure. At the end all members are stopped, and upstream etcd is started on their data directories.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import time

@@ -9,8 +9,6 @@ Every put has a unique value, so each event in the history belongs to one reques
 - The state of the store equals the result of replaying the events.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from quorate.proto.kv_pb2 import Event, KeyValue

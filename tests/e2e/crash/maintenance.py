@@ -1,7 +1,5 @@
 """Maintenance that runs concurrently with the crash tests: compaction, defragmentation and snapshots."""
 
-from __future__ import annotations
-
 import hashlib
 
 import grpc

@@ -1,7 +1,5 @@
 """A short run of the crash test with the chart's settings, and tests that its checks detect violations."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Short runs of `make crash`, and tests that its checks detect violations."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.proto.kv_pb2 import Event, KeyValue

@@ -1,7 +1,5 @@
 """Clients that write through all members concurrently and record the responses."""
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

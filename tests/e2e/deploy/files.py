@@ -1,7 +1,5 @@
 """Parses the files in deploy/ into commands and environment variables, so that tests can start members locally."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

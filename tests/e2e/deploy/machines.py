@@ -7,8 +7,6 @@ tests. The host is not affected.
 This needs root, Linux, systemd, util-linux and iproute2. `unsupported_reason()` reports what is absent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Extract the shell commands from the operator's manual."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 

@@ -1,7 +1,5 @@
 """Static checks of the files in deploy/, and of the certificates that they expect."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The systemd operator shell reads the member's backup settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Start members with the settings in deploy/, and test TLS, the probes, and a rolling restart under load."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

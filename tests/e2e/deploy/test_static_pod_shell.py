@@ -1,7 +1,5 @@
 """Which processes the operator shell of a static pod takes for its member. tests/cluster runs it with a kubelet."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

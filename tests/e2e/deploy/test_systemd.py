@@ -3,8 +3,6 @@
 The installation of Quorate itself is covered by tests/e2e/packaging. scp is replaced by a local copy.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

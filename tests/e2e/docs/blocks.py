@@ -1,7 +1,5 @@
 """Extracts the Python blocks of a Markdown page, with the output that their comments document."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

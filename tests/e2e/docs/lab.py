@@ -1,7 +1,5 @@
 """Runs the manual's shell commands against the single-machine cluster that docs/start/tutorial.md describes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

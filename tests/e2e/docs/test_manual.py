@@ -1,7 +1,5 @@
 """Run the procedures of the operator's manual on the one-machine cluster, with TLS and authentication enabled."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Its examples must run, print the documented output and pass mypy. The API reference must be up to date.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

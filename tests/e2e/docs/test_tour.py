@@ -1,7 +1,5 @@
 """Tests that each example command in docs/start/tour.md prints the output that the page shows."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Fixtures for deployments of Quorate and of upstream etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

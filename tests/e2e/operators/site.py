@@ -5,8 +5,6 @@ addresses are changed, to loopback. `Site.shell(tool, script)` runs a script wit
 PATH. The tools and the members are either Quorate's or those of etcd 3.5, for which the guides were written.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """Operator procedures for three members under Compose, and for password authentication."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.operators.site import Site

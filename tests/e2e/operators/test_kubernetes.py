@@ -1,7 +1,5 @@
 """Operator procedures for etcd as a Kubernetes static pod: manifest, probes, keys, backups and access control."""
 
-from __future__ import annotations
-
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Operator procedures for monitoring: liveness, leadership, proposals and disk latency."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Replaces a failed member step by step as operator guides do, with Quorate's and upstream's servers and tools."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

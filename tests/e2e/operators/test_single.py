@@ -1,7 +1,5 @@
 """Runs the commands of etcd getting-started guides against a single member without TLS."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.operators.site import Site

@@ -1,7 +1,5 @@
 """Operator procedures for three members under systemd, with cfssl certificates and an EnvironmentFile."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Creates backup archives for the tests of doctor and the console, from fake files or with a real backup agent."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Faults that the tests of doctor inject into the state of a healthy cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.permissions import Grant

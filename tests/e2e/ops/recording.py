@@ -1,7 +1,5 @@
 """Waits for the samples of a recorder."""
 
-from __future__ import annotations
-
 from quorate.ops.probe.recorder import Moment, Recorder
 
 

@@ -1,7 +1,5 @@
 """How the diagnostic commands reach members: endpoint selection, proxies, load balancers and TLS port probes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

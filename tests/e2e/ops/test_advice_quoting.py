@@ -1,7 +1,5 @@
 """A shell reads the member's name in a suggested command as one literal word."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from unittest.mock import Mock

@@ -3,8 +3,6 @@
 The tests run real clients that stop reading their watch events or repeatedly read large key ranges.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

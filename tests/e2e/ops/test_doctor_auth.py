@@ -1,7 +1,5 @@
 """Tests that `quorate doctor` finds members whose users or roles differ, and never reports a change in progress."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

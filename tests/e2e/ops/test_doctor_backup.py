@@ -1,7 +1,5 @@
 """Tests doctor's `continuous-backup` check, which reads the members' metrics or the backup archive."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """If its login times out, `quorate doctor` asks without a login whether quorum is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests that Quorate's diagnostic commands work against each etcd release, and accept etcdctl's global flags."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Writing the file of `quorate export`, and reading YAML and JSON maps, with and without libyaml."""
 
-from __future__ import annotations
-
 import json
 import random
 

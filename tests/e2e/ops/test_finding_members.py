@@ -1,7 +1,5 @@
 """The operator's tools find the members and their metrics, and name the likely cause if that fails."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Tests the `history` command, which lists the revisions of a key and the differences between them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

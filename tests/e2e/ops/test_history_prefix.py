@@ -1,7 +1,5 @@
 """Tests `quorate history --prefix`, which lists the changes to all keys under a prefix."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Tests that `get -w yaml` prints stored Kubernetes objects as kubectl prints them."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

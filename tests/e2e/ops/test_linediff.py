@@ -1,7 +1,5 @@
 """The line diff is correct for any two texts, and takes bounded time."""
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -1,7 +1,5 @@
 """`history`, `undo` and `blame` suggest --prefix for a missing key that is the prefix of other keys."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

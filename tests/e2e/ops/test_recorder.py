@@ -3,8 +3,6 @@
 Its samples hold request rates and latencies, and show which member is the leader and which members are down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -1,7 +1,5 @@
 """`get --at`: finding the revision that was current at a given time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """`quorate top`: the display fits any terminal, and the terminal is restored however the command exits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

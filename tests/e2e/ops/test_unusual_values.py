@@ -1,7 +1,5 @@
 """Tests that any stored value, however malformed, is printed without an error and without garbling later output."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

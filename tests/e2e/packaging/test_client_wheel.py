@@ -1,7 +1,5 @@
 """The client-only wheel works in an environment that has only protobuf installed."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The client and the member work with the oldest protobuf that the packages allow."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The package refuses to load among the files of another distribution, and prints a command that removes them."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

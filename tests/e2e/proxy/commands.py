@@ -1,7 +1,5 @@
 """Runs Quorate's or upstream's `etcd gateway` and `etcd grpc-proxy`."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

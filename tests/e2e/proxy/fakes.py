@@ -1,7 +1,5 @@
 """Fake members and clients for in-process tests of the gRPC proxy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

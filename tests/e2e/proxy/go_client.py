@@ -1,7 +1,5 @@
 """Drives go_client.go, which runs each action of etcd's Go client on several paths to one member."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Reads a metric of a proxy, and the events of a watch."""
 
-from __future__ import annotations
-
 import urllib.request
 
 from quorate.client.blocking import BlockingWatcher

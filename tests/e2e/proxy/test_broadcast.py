@@ -1,7 +1,5 @@
 """Tests how the gRPC proxy serves several client watches from one shared watch on the cluster. The cluster is fake."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The size and age limits of the gRPC proxy's range cache."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.proto.rpc_pb2 import RangeRequest

@@ -1,7 +1,5 @@
 """Quorate's `etcd gateway` forwards connections to reachable endpoints, and has upstream's output and exit codes."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -5,8 +5,6 @@ changes bypass the proxy and the gateway. The cluster has one member until the l
 no election.
 """
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Runs the same commands through Quorate's and upstream's `etcd grpc-proxy`, each in front of an upstream member."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

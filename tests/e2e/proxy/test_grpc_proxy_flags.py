@@ -1,7 +1,5 @@
 """The flags, help and startup errors of `etcd grpc-proxy` match upstream's."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Lease keepalives through an in-process gRPC proxy, with fake clients and members."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Features of Quorate's gRPC proxy: shared watches, keepalives, cache, namespaces, registration and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import queue

@@ -1,7 +1,5 @@
 """Failover and backpressure in the gRPC proxy when its member hangs or is a learner."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

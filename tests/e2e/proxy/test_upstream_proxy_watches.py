@@ -4,8 +4,6 @@ The proxy merges watches of the same range. It assumes that a watch has received
 last response header. If a member reports a revision before sending all events up to it, the proxy skips those events.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

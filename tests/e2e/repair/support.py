@@ -1,7 +1,5 @@
 """Run the repair commands against a test cluster."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """End-to-end tests of `quorate maintain`. More cases are covered by the unit tests in tests/unit/repair."""
 
-from __future__ import annotations
-
 import json
 import time
 

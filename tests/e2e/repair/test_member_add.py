@@ -1,7 +1,5 @@
 """End-to-end tests of `quorate member add`. More cases are covered in tests/unit/repair."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.repair.support import KINDS, listed, quorate, start_with

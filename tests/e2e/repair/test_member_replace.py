@@ -3,8 +3,6 @@
 More cases are covered in tests/unit/repair. Replacement with TLS is tested in tests/e2e/docs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Test helper that opens HTTP/2 client connections (`quorate.wire`) with the same `Socket` class that a member uses."""
 
-from __future__ import annotations
-
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.sched.limits import Limits

@@ -1,7 +1,5 @@
 """An echo server that runs on a member's listeners and event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

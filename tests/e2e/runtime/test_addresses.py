@@ -1,7 +1,5 @@
 """Tests listening on both IPv4 and IPv6, and the check of a peer's IP address against its DNS names."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """When a callback blocks the event loop, the member logs which callback it was and how long it ran."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

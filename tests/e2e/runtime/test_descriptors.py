@@ -1,7 +1,5 @@
 """Clients may use the file descriptors that storage, peers and the metrics port do not need."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack, closing, suppress
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """SRV and address lookups against a name server on loopback."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.dns import LookupFailedError, Names, Service, initial_members, service_of

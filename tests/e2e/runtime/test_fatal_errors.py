@@ -1,7 +1,5 @@
 """A member exits after an I/O error on its own storage, but keeps running after other operating system errors."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing

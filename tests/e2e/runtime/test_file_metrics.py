@@ -1,7 +1,5 @@
 """The metrics about volumes and certificate files follow changes on disk."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import timedelta

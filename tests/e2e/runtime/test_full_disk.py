@@ -3,8 +3,6 @@
 Needs permission to mount a small tmpfs, and is skipped without it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

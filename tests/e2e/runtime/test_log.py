@@ -1,7 +1,5 @@
 """Tests the server log: its line format, log levels, outputs, file rotation, and the logging of uncaught errors."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import json

@@ -1,7 +1,5 @@
 """If the process that reads a member's log stalls or exits, the member keeps running and counts dropped log lines."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

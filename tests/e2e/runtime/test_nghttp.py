@@ -1,7 +1,5 @@
 """Tests Quorate's HTTP/2 server with the `nghttp` client, and Quorate's HTTP/2 client with the `nghttpd` server."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Outgoing peer connections: certificate verification and unusual URLs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

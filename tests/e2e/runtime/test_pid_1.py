@@ -1,7 +1,5 @@
 """Every command exits on SIGTERM and SIGINT even as PID 1 of a container, where unhandled signals are ignored."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """A member survives and reports a bug in each optional part, and stops after one in apply or storage."""
 
-from __future__ import annotations
-
 import json
 import time
 import urllib.request

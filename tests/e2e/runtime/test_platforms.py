@@ -1,7 +1,5 @@
 """A member and the commands work without /proc and without Linux-only APIs (see like_macos.py)."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

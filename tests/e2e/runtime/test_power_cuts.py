@@ -4,8 +4,6 @@ The file system is on a loop device. A copy of the device's image file lacks all
 cache, as a disk does after a power cut. The loss of a disk's own write cache is left to the simulator.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Tests how a member process starts, binds its ports, reports readiness, and exits on signals or fatal errors."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

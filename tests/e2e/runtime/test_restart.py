@@ -3,8 +3,6 @@
 Moving a data directory between Quorate and upstream etcd is tested in tests/compat/interchange.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """A serving member makes no disk call on its event loop, and keeps responding while any disk call is held."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import threading

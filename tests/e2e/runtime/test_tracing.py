@@ -1,7 +1,5 @@
 """Quorate exports the same OpenTelemetry spans for RPCs as upstream etcd does."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The public API of quorate.testing: embedded members, embedded clusters and the pytest fixtures."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

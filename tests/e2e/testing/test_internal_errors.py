@@ -1,7 +1,5 @@
 """The project's own harnesses fail a test whose member has crashed or logged an internal error."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """An embedded member accepts etcd's command-line flags as Python keyword arguments."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 from pathlib import Path
 

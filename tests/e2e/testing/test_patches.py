@@ -1,7 +1,5 @@
 """The client and the fixtures in tests that freeze time or fake the file system, and after a member has failed."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Quorate's pytest plugin works whether pytest loads it through its entry point, through conftest.py, or both."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Embedded members in programs that fork, exit or seed `random`."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

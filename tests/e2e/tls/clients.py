@@ -1,7 +1,5 @@
 """Clients and settings that the tests of TLS listeners share."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds certificates byte by byte, including the forms that certificate libraries refuse to write."""
 
-from __future__ import annotations
-
 import functools
 from base64 import encodebytes
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each case starts from a valid chain of root, intermediate and leaf, and applies one variation or a random pair of them.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ The tests cover clusters of one and three members, users that are identified by 
 that are typed at a prompt. The server logs must not contain any secret.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """A client passes its key to OpenSSL unconverted if it can, and `etcdctl` then starts without slow imports."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import subprocess

@@ -3,8 +3,6 @@
 The member also accepts certificate files in the formats that cfssl, openssl and kubeadm produce.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Mixed clusters of Quorate and upstream etcd with mutual TLS, and the rejection of unauthenticated peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Certificate files load despite differences in formatting, and are reloaded if they change while a member runs."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Tests which TLS clients a member accepts, and what the member logs when it rejects a client."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

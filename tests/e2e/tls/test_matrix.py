@@ -1,7 +1,5 @@
 """Quorate accepts the certificates that upstream etcd accepts, and rejects the others."""
 
-from __future__ import annotations
-
 import os
 import socket
 import socketserver

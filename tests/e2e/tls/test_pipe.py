@@ -1,7 +1,5 @@
 """Data transfer over an open TLS connection, without sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 This covers error messages, the certificates that auto TLS generates, and the permissions of directories and keys.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.request

@@ -1,7 +1,5 @@
 """Unit tests of certificate names, cipher suites, PEM files and error texts."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from pathlib import Path

@@ -3,8 +3,6 @@
 test_matrix.py checks that Quorate accepts the same certificates as upstream etcd.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 import ssl

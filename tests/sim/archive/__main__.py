@@ -1,7 +1,5 @@
 """Plays seeds of the archive model: `python -m tests.sim.archive --seeds 7`, or `1..2000`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

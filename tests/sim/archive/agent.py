@@ -1,7 +1,5 @@
 """Drives the real agent through the simulated year, with a copy of its main loop that can skip idle seconds."""
 
-from __future__ import annotations
-
 from contextlib import aclosing, closing, suppress
 
 from quorate.client.errors import EtcdError

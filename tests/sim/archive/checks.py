@@ -1,7 +1,5 @@
 """Compares what restores and doctor make of the archive with the ledgers."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Answers the agent's requests from a `Cluster`, as one of its members would."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections import Counter

@@ -1,7 +1,5 @@
 """A cluster with three keys, which remembers all of its states and their true times."""
 
-from __future__ import annotations
-
 import copy
 from types import SimpleNamespace
 

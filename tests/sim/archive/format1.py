@@ -1,7 +1,5 @@
 """Writes the first days of an archive in format 1, which has no steady time and overwrites its one head."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

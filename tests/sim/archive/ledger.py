@@ -1,7 +1,5 @@
 """What the retention policy guarantees, from true times and true states. This uses no code of the product."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import UTC, datetime
 from functools import cache

@@ -1,7 +1,5 @@
 """An event loop in virtual time, and threads that run only while that loop waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

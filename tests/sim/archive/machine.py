@@ -1,7 +1,5 @@
 """The hosts on which the backup code runs. Their clocks derive from the world's true time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """The agents' view of the store: a path, at which another store can appear between any two operations."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from quorate.ops.backup.store import Store

@@ -1,7 +1,5 @@
 """A world in which `Agent.run` itself runs, for some minutes of virtual time. Each agent has its own event loop."""
 
-from __future__ import annotations
-
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.errors import RefusedError

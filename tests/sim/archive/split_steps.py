@@ -1,7 +1,5 @@
 """The step in which a copy runs beside its original, with the same URLs and the same Raft term."""
 
-from __future__ import annotations
-
 from quorate.ops.backup.catalog import acknowledge, load_histories
 from quorate.ops.backup.target import Target, choose_history
 from tests.sim.archive.checks import Check

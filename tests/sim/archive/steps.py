@@ -1,7 +1,5 @@
 """What happens in a year. Each step ends with an agent running for the cluster that clients use."""
 
-from __future__ import annotations
-
 import math
 import random
 import tempfile

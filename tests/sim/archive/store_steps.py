@@ -1,7 +1,5 @@
 """The steps in which the store is absent, is another one, lists late, or drops objects."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 

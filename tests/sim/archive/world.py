@@ -1,7 +1,5 @@
 """True time, the machines with their clocks, and the running agents."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

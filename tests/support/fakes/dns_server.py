@@ -1,7 +1,5 @@
 """A DNS server on loopback that answers A, AAAA and SRV queries over UDP from a table."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

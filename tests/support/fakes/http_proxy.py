@@ -1,7 +1,5 @@
 """A proxy for HTTP CONNECT, HTTP forwarding and SOCKS5. It connects to loopback, whatever host is requested."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import threading

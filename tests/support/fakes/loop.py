@@ -1,7 +1,5 @@
 """An event loop with virtual time that runs only when the test drives it."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable

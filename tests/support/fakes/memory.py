@@ -1,7 +1,5 @@
 """An in-memory fake disk that is fast to write and to copy."""
 
-from __future__ import annotations
-
 import mmap
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """A backup store in memory, which can be immutable, full, failing, or late to list."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Fakes for API tests: a gRPC call that records its responses, and a server with an in-memory store."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from quorate import errors

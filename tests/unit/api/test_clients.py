@@ -1,7 +1,5 @@
 """Tests of the statistics for `quorate clients` and `quorate slow`, and of the doctor checks that use them."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.api.slow_calls import KEPT, KEPT_PER_SECOND, SlowCalls, key_range

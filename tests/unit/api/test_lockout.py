@@ -1,7 +1,5 @@
 """A simulated member ends the Watch and Observe streams of a user who has lost its permission, and no others."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import errors

@@ -1,7 +1,5 @@
 """A test member that runs without threads and writes its audit log to real files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A bug in the audit recorder fails no write, and leaves a gap line instead of missing or wrong records."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Logins that repeat a wrong password are all counted, in a bounded number of records."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

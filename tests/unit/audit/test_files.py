@@ -1,7 +1,5 @@
 """Tests of rotating, searching and merging audit log files, and of disk failures while writing them."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

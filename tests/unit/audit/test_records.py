@@ -1,7 +1,5 @@
 """The audit records that a member writes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

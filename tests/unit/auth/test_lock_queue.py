@@ -1,7 +1,5 @@
 """A Lock or Campaign call that ends leaves the queue, even if its token is no longer valid."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import errors

@@ -1,7 +1,5 @@
 """The permissions that every RPC needs, as in etcd 3.7.4. The tests note where 3.5.1 differs."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import errors

@@ -1,7 +1,5 @@
 """Compare the permission check for key ranges with a brute-force model that lists every key."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """`Revocations` against a model that asks the store, after every change, who may read each watched key."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

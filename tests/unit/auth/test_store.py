@@ -1,7 +1,5 @@
 """Tests of the auth store: how it saves users and roles, and how changes affect permissions and tokens."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests of simple tokens, JWTs, and the --auth-token flag that selects between them."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

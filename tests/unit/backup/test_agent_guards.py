@@ -1,7 +1,5 @@
 """The cases of the anchor, the listing lag and the snapshot limit that the archive's model does not reach."""
 
-from __future__ import annotations
-
 import io
 import math
 from types import SimpleNamespace

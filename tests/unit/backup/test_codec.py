@@ -1,7 +1,5 @@
 """Tests of backup encryption and key files, including compatibility with the `age` and `zstd` commands."""
 
-from __future__ import annotations
-
 import errno
 import io
 import shutil

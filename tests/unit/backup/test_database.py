@@ -1,7 +1,5 @@
 """The helpers that rebuild a database in bounded memory, compared with a plain model."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A restore applies only the changes that descend from its snapshot, and needs a choice if a history is split."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A history that has the objects of several clusters never gives a mixed restore, and sound ones still restore."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

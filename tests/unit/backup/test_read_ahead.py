@@ -1,7 +1,5 @@
 """Tests of how `Archive.segments` reads ahead."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

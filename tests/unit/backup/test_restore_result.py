@@ -1,7 +1,5 @@
 """Tests how a member learns the result of the child process that reads its archive."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

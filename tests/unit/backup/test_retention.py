@@ -1,7 +1,5 @@
 """Property tests of backup retention. The archived objects have valid names and checksums, but dummy content."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 from contextlib import suppress

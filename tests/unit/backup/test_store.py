@@ -3,8 +3,6 @@
 The end-to-end tests of the stores are in tests/e2e/backup/test_stores.py.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

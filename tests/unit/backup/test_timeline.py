@@ -1,7 +1,5 @@
 """Finding a time in the segments of several writers."""
 
-from __future__ import annotations
-
 from quorate.ops.backup.catalog import load_history
 from quorate.ops.backup.objects import SECOND_US, segment_name
 from quorate.ops.backup.timeline import matches

@@ -1,7 +1,5 @@
 """Builds small archives object by object, and reads them."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Durations, strings and JSON are formatted as in Go. The examples are output of upstream etcd and etcdctl."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

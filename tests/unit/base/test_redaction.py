@@ -1,7 +1,5 @@
 """Secrets are redacted in every form of a flag that etcd accepts."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.redaction import REDACTED, without_secrets

@@ -1,7 +1,5 @@
 """URL parsing, and detection of the default host address."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A call that times out during a retry still reports why the member refused it."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """The failover and retry rules that the client, etcdctl and the gRPC proxy share."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

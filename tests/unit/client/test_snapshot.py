@@ -1,7 +1,5 @@
 """A saved snapshot is durable under its final name."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The fast paths of HTTP/1 and the JSON gateway serve ordinary requests, and give the results of the general paths."""
 
-from __future__ import annotations
-
 import gc
 import random
 

@@ -1,7 +1,5 @@
 """Building the /metrics page in steps, and sharing it between concurrent scrapes."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.histogram import Histogram

@@ -1,7 +1,5 @@
 """The text format of /metrics."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.histogram import Histogram

@@ -1,7 +1,5 @@
 """Tests of HTTP routing: path matching, CORS, the Host header check, and exceptions in handlers."""
 
-from __future__ import annotations
-
 from quorate.auth.needs import ANONYMOUS
 from quorate.http.front import ClientFront
 from quorate.http.mux import AccessController, Mux, Reply, Request, Response

@@ -1,7 +1,5 @@
 """A member's averages of its CPU use, and what doctor concludes from them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of the lessor (the lease manager), with virtual time and a dictionary in place of the database."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Fakes for the MVCC tests: the storage backend, the leases, and a receiver of watch responses."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable
 

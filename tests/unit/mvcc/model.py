@@ -1,7 +1,5 @@
 """A reference model of the store. It keeps a list of all changes, and scans that list for every lookup."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from tests.unit.mvcc.fakes import Fields, ParsedEvent

@@ -1,7 +1,5 @@
 """Tests that HashKV matches a naive computation, and the hash that upstream etcd returns for the same history."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

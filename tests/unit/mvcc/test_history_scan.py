@@ -1,7 +1,5 @@
 """Tests for the history scans that tell autopilot which revision to compact to and which prefix gets most writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.mvcc.history_scan import RecentWrites, Reclaimable

@@ -1,7 +1,5 @@
 """Tests that the key index, its sorted key list and the value cache match simple models and stay efficient."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Tests for the containers that hold many keys without one huge dictionary or long garbage collection pauses."""
 
-from __future__ import annotations
-
 import gc
 import random
 import sys

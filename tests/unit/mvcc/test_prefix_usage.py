@@ -1,7 +1,5 @@
 """Tests that the tracked space usage of each key prefix matches a full scan after any operation on the store."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

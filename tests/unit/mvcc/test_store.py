@@ -1,7 +1,5 @@
 """Tests that the MVCC store matches the reference model at every revision, across compactions and restarts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

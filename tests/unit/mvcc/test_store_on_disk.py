@@ -1,7 +1,5 @@
 """Tests that the MVCC store, on the real backend, recovers its exact history after simulated power failures."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests that the bitmap of superseded (overwritten or deleted) revisions matches a simple reference model."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

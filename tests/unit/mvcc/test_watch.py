@@ -5,8 +5,6 @@ readers and compactions. Those guarantees are Ordered, Unique, Atomic, Reliable,
 has regression tests for past etcd bugs.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a watcher group finds the same watchers for a key as a linear search, without checking every watcher."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

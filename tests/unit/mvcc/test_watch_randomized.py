@@ -4,8 +4,6 @@ Meanwhile the store runs compactions, paused transactions and snapshot installs.
 once and in order, or be canceled because its revision was compacted.
 """
 
-from __future__ import annotations
-
 import random
 from functools import cache
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Describes watches and compacts a store, for comparison with the reference model."""
 
-from __future__ import annotations
-
 from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, ParsedEvent
 from tests.unit.mvcc.model import Model
 

@@ -1,7 +1,5 @@
 """Tests that peer stream codecs match etcd's bytes, accept input in chunks of any size and reject malformed input."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

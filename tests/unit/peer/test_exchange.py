@@ -1,7 +1,5 @@
 """Tests for how the peer HTTP client sends requests, parses responses, and handles timeouts and malformed input."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The evidence of another history, and what three members on a virtual network do with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_HEARTBEAT, Entry, Message

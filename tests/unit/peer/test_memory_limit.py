@@ -1,7 +1,5 @@
 """A cluster whose members have a memory limit bounds its Raft logs and pending writes, and lends free memory."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

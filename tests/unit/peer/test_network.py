@@ -1,7 +1,5 @@
 """Tests of the peer network, with three members that exchange real HTTP bytes over simulated connections and time."""
 
-from __future__ import annotations
-
 import errno
 import tracemalloc
 from collections.abc import Callable

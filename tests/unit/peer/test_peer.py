@@ -1,7 +1,5 @@
 """Tests for how a member handles a peer that hangs, sends malformed data or loses messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The connection pool: connections are reused, and a request on a dead connection is retried."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that peer streams send heartbeats and time out according to the configured timeouts."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.peer.codec import MESSAGE_HEARTBEAT, EntryRun, MessageDecoder

@@ -1,7 +1,5 @@
 """The conditions, the cgroup lookup and the table of `python -m bench.adverse`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

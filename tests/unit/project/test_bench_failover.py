@@ -1,7 +1,5 @@
 """The check for lost and repeated writes, the report and the arguments of `python -m bench.failover`."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.failover.__main__ import parse_arguments

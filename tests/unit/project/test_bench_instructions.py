@@ -1,7 +1,5 @@
 """The arguments of `python -m bench.instructions`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The statistics, row selection, tables and plot of `python -m bench.kubernetes`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from xml.etree import ElementTree
 

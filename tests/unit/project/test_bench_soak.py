@@ -1,7 +1,5 @@
 """The rule by which `python -m bench.soak` decides whether a process is level."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

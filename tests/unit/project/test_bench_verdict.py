@@ -1,7 +1,5 @@
 """The rule by which `bench.instructions` decides, and its error rates in a seeded model of the noise."""
 
-from __future__ import annotations
-
 import math
 import random
 from statistics import mean, median

@@ -7,8 +7,6 @@ more traps cannot be detected from the source alone:
 - An object whose type is optional is truthy even if its `__len__` is 0.
 """
 
-from __future__ import annotations
-
 import ast
 import fnmatch
 import importlib.util

@@ -1,7 +1,5 @@
 """No regular expression in Quorate has nested repetition, which could cause exponential backtracking."""
 
-from __future__ import annotations
-
 import ast
 import re
 import runpy

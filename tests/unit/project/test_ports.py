@@ -1,7 +1,5 @@
 """No two tests get the same loopback port."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """In CI, a test that is skipped unexpectedly fails the test run."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A small Raft group on a fault-free network, for tests that script every step."""
 
-from __future__ import annotations
-
 from quorate.raft import codec
 from quorate.raft.core import Config, ProposalDropped
 from quorate.raft.node import RawNode, Ready, StepError

@@ -18,8 +18,6 @@ and thesis 6.4):
 Finally all faults are healed, and the group must elect a leader, commit a new entry and converge.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 

@@ -1,7 +1,5 @@
 """Compare the encoding of Raft's types with protobuf's and with bytes written by upstream etcd."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

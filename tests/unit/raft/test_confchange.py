@@ -1,7 +1,5 @@
 """Raft configuration changes, follower progress and in-flight tracking, compared with simple reference models."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Tests of Raft's `thrifty` option, which omits or defers redundant messages, including when messages are lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.raft.types import MESSAGE_NAMES, MSG_READ_INDEX, REMOVE_NODE, ConfChange, Entry, Message

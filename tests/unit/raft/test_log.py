@@ -1,7 +1,5 @@
 """Compare the Raft log with a list-based reference model, and test the log's storage separately."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

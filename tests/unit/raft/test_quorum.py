@@ -1,7 +1,5 @@
 """Compare election results and commit indexes with a brute-force model."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 Each test cites the section of the Raft paper or of Ongaro's thesis, or the etcd behaviour, that it checks.
 """
 
-from __future__ import annotations
-
 import random
 import re
 

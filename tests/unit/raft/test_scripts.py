@@ -1,7 +1,5 @@
 """etcd-io/raft's data-driven scripts, which `make upstream` copies from its Go module (see tools/raft_scripts.py)."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

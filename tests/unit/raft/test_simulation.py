@@ -1,7 +1,5 @@
 """Run a fixed number of Raft simulator seeds. `python -m tests.unit.raft.simulator` runs any number."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.raft import simulator

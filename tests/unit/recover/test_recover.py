@@ -1,7 +1,5 @@
 """Tests of how `quorate recover` inspects data directories, chooses the best one and recovers it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import closing

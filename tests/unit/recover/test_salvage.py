@@ -1,7 +1,5 @@
 """Tests of `quorate recover` on damaged files."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

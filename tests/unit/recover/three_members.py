@@ -1,7 +1,5 @@
 """Builds the data directories of a three-member cluster on a simulated disk, and runs their recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 

@@ -1,7 +1,5 @@
 """A fake session for the repair commands, with an in-memory cluster and a virtual clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from typing import Any

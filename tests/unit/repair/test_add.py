@@ -1,7 +1,5 @@
 """Tests of what `quorate member add` plans and refuses. Its steps are those of `replace`."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.promotion_mark import with_promotion_mark

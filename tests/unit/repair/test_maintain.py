@@ -1,7 +1,5 @@
 """Tests of the requests that `quorate maintain` sends, and of the conditions that make it stop."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

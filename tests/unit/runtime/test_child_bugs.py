@@ -1,7 +1,5 @@
 """Bugs in a member's child processes, and in the code that supervises them."""
 
-from __future__ import annotations
-
 import sys
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The CPU quota of a member's cgroup, from imitations of /proc and /sys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

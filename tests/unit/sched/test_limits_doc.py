@@ -3,8 +3,6 @@
 Its tables of declared limits are generated. The rest is edited by hand, so add a phrase here for each value in it.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import runpy

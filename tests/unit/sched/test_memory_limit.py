@@ -1,7 +1,5 @@
 """Reading the cgroup's memory limit, and dividing it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

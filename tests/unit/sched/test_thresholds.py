@@ -1,7 +1,5 @@
 """Crosses the thresholds that the simulator's workload does not reach, and compares the results with the plain path."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

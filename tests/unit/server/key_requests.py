@@ -1,7 +1,5 @@
 """Random requests on single keys, and a member that applies them."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A logger for the server tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.interfaces import NullLog

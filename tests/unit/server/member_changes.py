@@ -1,7 +1,5 @@
 """Changes the membership of a simulated member."""
 
-from __future__ import annotations
-
 from quorate.errors import RpcError
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node

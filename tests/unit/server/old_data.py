@@ -1,7 +1,5 @@
 """Builds the files that older versions of etcd leave behind, on a simulated disk."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Clients that read from a simulated member."""
 
-from __future__ import annotations
-
 import random
 
 from quorate.errors import RpcError

@@ -1,7 +1,5 @@
 """Three simulated members that exchange encoded messages, with delays and with losses when links fail."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 This happens after the member is killed or installs a snapshot.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the corruption checks in a three-member cluster in which one member's data has diverged."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

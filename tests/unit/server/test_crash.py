@@ -5,8 +5,6 @@ revision. After a failure at the n-th disk operation, the restarted member must 
 including its leases. That revision must be at least the last acknowledged one.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of starting a member with other files in its --wal-dir, or with a database restored from a snapshot."""
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Encoding, recognizing and parsing Raft entries."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

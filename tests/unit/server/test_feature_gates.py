@@ -1,7 +1,5 @@
 """The feature gates of etcd 3.7 that change how a member behaves with an apply backlog."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from quorate.errors import TOO_MANY_REQUESTS, RpcError

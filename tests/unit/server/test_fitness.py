@@ -1,7 +1,5 @@
 """The rule by which a slow leader hands over, on a model of the members' counters."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, replace
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The fast path for reading one key gives the same response and metrics as the general path."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The rule of --limit-prefix-growth, on a model of a database whose clients obey it."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """How a member that joins a running cluster interprets the other members' responses."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The fast path that reads one key without protobuf parsing, compared with the general path."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The fast path decodes puts and Kubernetes' transactions without the protobuf library.
 """
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Log lines name source files that exist, and do not print the repr of an object."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

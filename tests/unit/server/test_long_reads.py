@@ -1,7 +1,5 @@
 """Long reads see a single revision, run in time slices, and advance only as fast as the client reads."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

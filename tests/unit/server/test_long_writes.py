@@ -1,7 +1,5 @@
 """Writes to many keys run in time slices, so that other work continues, but produce a single revision."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

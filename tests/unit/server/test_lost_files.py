@@ -1,7 +1,5 @@
 """A member whose files are deleted stops acknowledging writes, and exits only if another member has the data."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.server.maintenance.lost_files import CHECK_NS, EXIT_NS

@@ -1,7 +1,5 @@
 """A member under a memory limit serves large responses from the pool, and starts with a WAL that exceeds the limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.errors import RESOURCE_EXHAUSTED, CorruptError

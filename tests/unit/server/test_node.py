@@ -1,7 +1,5 @@
 """Tests of requests, leases, alarms, snapshots, startup and shutdown in a simulated single-member cluster."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests of starting a member whose database is older than its newest Raft snapshot."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A member corrects the membership that older versions of etcd have left in its database."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.interfaces import NullLog

@@ -1,7 +1,5 @@
 """How writes are checked against the backend quota."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hypothesis import given

@@ -3,8 +3,6 @@
 More RangeStream tests are in tests/compat/api.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Every kind of read, interleaved with random other work, returns the same as an uninterrupted read."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Applying the same Raft entries gives the same state on every member, even if a restart replays some entries."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.auth.store import NOBODY

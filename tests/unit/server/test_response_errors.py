@@ -1,7 +1,5 @@
 """An exception while responding to a client ends only that call. The member and other calls continue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

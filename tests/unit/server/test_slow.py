@@ -1,7 +1,5 @@
 """Tests of the log lines for slow requests, such as requests to a member with a slow disk."""
 
-from __future__ import annotations
-
 import re
 
 from quorate.errors import LEASE_NOT_FOUND, ROOT_USER_NOT_EXIST

@@ -1,7 +1,5 @@
 """The storage version determines which releases can open a database, and whether they need .snap files."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.base.start_error import StartError

@@ -1,7 +1,5 @@
 """The error that a request gets when it times out (etcd: parseProposeCtxErr)."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.errors import TIMEOUT, TIMEOUT_DUE_TO_CONNECTION_LOST, TIMEOUT_DUE_TO_LEADER_FAIL, RpcError

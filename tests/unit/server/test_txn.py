@@ -1,7 +1,5 @@
 """Compare transactions and ranges with the simulator's reference model, and test their edge cases."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The plain gets of a read-only transaction share one cursor. A get with a limit takes the general path instead."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A physical compaction or a defragmentation stops waiting for slow watchers, except for the backup agent."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.proto import rpc_pb2 as pb

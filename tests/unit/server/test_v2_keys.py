@@ -1,7 +1,5 @@
 """Keys of etcd's v2 API stop only the first start of Quorate. Otherwise they cause one warning."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

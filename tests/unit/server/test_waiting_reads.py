@@ -1,7 +1,5 @@
 """Reads wait for the budget `responses`. Only one that cannot fit alone is refused."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 

@@ -1,7 +1,5 @@
 """Requests that several tests apply to a simulated member."""
 
-from __future__ import annotations
-
 import random
 
 from quorate.base.protowire import BYTES, message_field, varint

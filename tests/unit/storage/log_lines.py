@@ -1,7 +1,5 @@
 """A logger for the storage tests."""
 
-from __future__ import annotations
-
 from quorate.interfaces import Log
 
 

@@ -1,7 +1,5 @@
 """Tests that a file is memory-mapped only once, and is unmapped when the last view of the mapping is released."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -3,8 +3,6 @@
 After each restart, the WAL must hold exactly what Raft had written or was about to write.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

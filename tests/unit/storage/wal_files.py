@@ -1,7 +1,5 @@
 """Builds WAL entries and purges WAL files."""
 
-from __future__ import annotations
-
 from quorate.interfaces import NullLog
 from quorate.raft.types import Entry
 from quorate.storage.purge import Purge

@@ -1,7 +1,5 @@
 """A request handler and a request for the HTTP/1.1 tests."""
 
-from __future__ import annotations
-
 from quorate.wire.web import STREAMED, HttpHandler
 
 

@@ -1,7 +1,5 @@
 """The client side of an HTTP/2 connection to the server under test."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 

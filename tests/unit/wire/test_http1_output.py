@@ -1,7 +1,5 @@
 """Unread HTTP/1.1 responses are counted and limited, and stalled clients are disconnected, as with HTTP/2."""
 
-from __future__ import annotations
-
 import random
 
 import h11

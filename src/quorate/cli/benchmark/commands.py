@@ -1,7 +1,5 @@
 """The benchmarks and their flags, with the names and defaults of etcd's tools/benchmark/cmd."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import UINT, Flag, number, seconds, strings, switch, text
 

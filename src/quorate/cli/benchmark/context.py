@@ -1,7 +1,5 @@
 """The context of a benchmark: its flags, its connections and its reports."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Requests go directly to the sans-IO connections, without a task or future each. 
 chunk of socket input is processed go out in one write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from time import perf_counter

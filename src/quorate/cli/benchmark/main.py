@@ -1,7 +1,5 @@
 """The entry point of `quorate-benchmark`: connect, then run one benchmark. The exit status is 0, or 1 on an error."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

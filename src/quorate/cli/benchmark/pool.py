@@ -3,8 +3,6 @@
 If a connection breaks, its calls in flight fail and it is reopened. New calls wait for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from itertools import cycle

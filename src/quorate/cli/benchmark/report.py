@@ -1,7 +1,5 @@
 """Latency and throughput reports in the format of etcd's pkg/report. Times are in seconds."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

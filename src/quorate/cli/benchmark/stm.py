@@ -9,8 +9,6 @@ The levels are those of etcd's client/v3/concurrency/stm.go:
 With `s` and `ss`, a failed commit returns the values for the next attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -3,8 +3,6 @@
 The standalone `quorate-benchmark` keeps the flags of upstream's tool and ignores the environment.
 """
 
-from __future__ import annotations
-
 import json
 from typing import NoReturn
 

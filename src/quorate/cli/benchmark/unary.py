@@ -1,7 +1,5 @@
 """The benchmarks that repeat a single call: put, range, txn-put, txn-mixed and lease-keepalive."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

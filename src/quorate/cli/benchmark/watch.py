@@ -3,8 +3,6 @@
 Events are counted when they are decoded. As in etcd's client, a watcher counts as created when the server confirms it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

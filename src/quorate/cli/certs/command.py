@@ -24,8 +24,6 @@ As in the cfssl profiles of etcd's guide, server and peer certificates are valid
 authentication, and client certificates only for client authentication.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import ipaddress

@@ -5,8 +5,6 @@ so it fails and is restarted, which the metrics show. A wrong setting is never r
 could mean plaintext backups or a shorter retention.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

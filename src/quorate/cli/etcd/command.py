@@ -12,8 +12,6 @@ Imports are deferred, so that --version and an invalid setting return quickly.
 Source: etcd's server/etcdmain/{main,etcd,config}.go.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

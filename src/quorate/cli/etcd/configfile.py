@@ -7,8 +7,6 @@ where a string is expected. Unknown keys, and removed settings with unusable val
 Source: etcd's server/embed/config.go (configYAML) and sigs.k8s.io/yaml, which converts YAML to JSON first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal

@@ -9,8 +9,6 @@ If etcd 3.6 renamed a flag, `old` is its name in 3.5. If a feature gate replaced
 etcd 3.7 has removed both kinds of old flags. Quorate accepts them with a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

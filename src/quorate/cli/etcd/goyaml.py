@@ -7,8 +7,6 @@ reads 10:30 as 630, 2025-03-01 as a date and 8e9 as a string.
 Source: resolve.go and decode.go in go.yaml.in/yaml/v2.
 """
 
-from __future__ import annotations
-
 import base64
 import codecs
 import math

@@ -1,7 +1,5 @@
 """The output of --help: the usage on stderr and the flags on stdout. Both are etcd 3.7.4's, plus Quorate's flags."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.flag import Flag

@@ -1,7 +1,5 @@
 """Builds the server log from --logger, --log-* and --enable-log-rotation."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -5,8 +5,6 @@ directory, and moves it into place last. If that directory exists at the next st
 the files in it and in a dedicated WAL directory are its own.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

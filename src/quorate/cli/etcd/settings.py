@@ -5,8 +5,6 @@ The last check refuses settings that Quorate does not implement and cannot safel
 Source: etcd's server/embed/config.go (Validate) and server/etcdmain/config.go.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, cast
 
 from quorate.base.flag import REFUSED, flags_of

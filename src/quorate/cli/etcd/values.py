@@ -1,7 +1,5 @@
 """The setting values from flags, the environment or a file, and the handling of removed and deprecated settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, cast

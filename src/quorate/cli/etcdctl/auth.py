@@ -1,7 +1,5 @@
 """The `auth` and `role` commands."""
 
-from __future__ import annotations
-
 import sys
 
 from quorate import errors

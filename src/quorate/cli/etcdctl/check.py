@@ -1,7 +1,5 @@
 """`check perf` (write at a fixed rate for a minute) and `check datascale` (write a fixed number of keys)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Builds a session from flags and environment variables. Sources: etcd's pkg/flags/flag.go, client/v3/config.go."""
 
-from __future__ import annotations
-
 import os
 import sys
 

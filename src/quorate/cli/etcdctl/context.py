@@ -4,8 +4,6 @@ The environment, the TLS files and the output format are read when the command f
 has checked its arguments. This way, errors are reported in the same order as upstream's.
 """
 
-from __future__ import annotations
-
 from quorate._typing import TYPE_CHECKING, Any, Sequence, TypeVar, import_module
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError

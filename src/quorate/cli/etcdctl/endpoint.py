@@ -1,7 +1,5 @@
 """`endpoint status` and `endpoint hashkv`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """etcdctl's global flags, and the flags of commands that have many or share them with `txn`, `watch -i` or etcdutl."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.flags import UINT, UNSIGNED_SIZE, Flag, number, seconds, strings, switch, text
 
 WRITE_OUT_FLAG = text("write-out", "set the output format (fields, json, protobuf, simple, table)", "simple", "w")

@@ -1,7 +1,5 @@
 """`endpoint health`. Probes run it every few seconds, so like `get` it avoids slow imports, such as protobuf."""
 
-from __future__ import annotations
-
 import time
 
 from quorate import errors

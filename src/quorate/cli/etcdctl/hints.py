@@ -1,7 +1,5 @@
 """Advice that follows an error. It is printed only on a terminal, so scripts see upstream's output."""
 
-from __future__ import annotations
-
 OLD_FLAGS = "use --cacert, --cert and --key, or set ETCDCTL_API=2 for the v2 flags"
 USER = "authenticate with --user NAME (prompts for the password), or set ETCDCTL_USER"
 REVISION = "omit --rev to read the current revision; `etcdctl get KEY -w json` shows its number"

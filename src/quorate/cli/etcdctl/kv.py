@@ -1,7 +1,5 @@
 """The `put`, `get`, `del` and `compaction` commands."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """The `lease` commands, and the lease renewal that `lock` and `elect` also use."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 

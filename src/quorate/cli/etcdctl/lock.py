@@ -4,8 +4,6 @@ While the entry waits, the main thread renews the lease. Once it is first, a `Ho
 that a blocked connection attempt or DNS lookup cannot keep the main thread from noticing that the lease has run out.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

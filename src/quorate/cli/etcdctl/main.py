@@ -1,7 +1,5 @@
 """The entry point of `etcdctl`. A command line for the v2 API is passed to the `v2` package."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """The `alarm`, `defrag` and `downgrade` commands."""
 
-from __future__ import annotations
-
 import sys
 
 from quorate.cli.etcdctl.context import Context

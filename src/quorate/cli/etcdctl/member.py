@@ -1,7 +1,5 @@
 """`member add`, `remove`, `update`, `list` and `promote`, and `move-leader`."""
 
-from __future__ import annotations
-
 import sys
 
 from quorate.base.gotext import quote

@@ -6,8 +6,6 @@ continues from there. Progress notifications cannot replace this check: none arr
 3.5.8 may answer a progress request ahead of pending events.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -4,8 +4,6 @@ Since 3.6 upstream has them only in etcdutl. Here they run etcdutl's code, print
 also accept 3.6's flags.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ Ctrl-C and a supervisor's signals to the group. So its descendants are found in 
 parents exit. On systems other than Linux, only the command itself is stopped.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ The failover and retry rules are in `quorate.client.policy`. Each failed unary a
 etcd's client does. `CallError.text` is the text that etcdctl prints after "Error: ".
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

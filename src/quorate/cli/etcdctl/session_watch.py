@@ -1,7 +1,5 @@
 """A watch that resumes after reconnects, for the commands watch, lock, elect and make-mirror."""
 
-from __future__ import annotations
-
 import sys
 import time
 

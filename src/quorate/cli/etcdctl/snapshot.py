@@ -1,7 +1,5 @@
 """`snapshot save`: write a member's database and the server's checksum to a file (etcd: client/v3/snapshot)."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """Parse the time of `--at` and `--to`, such as "10 minutes ago", 90m, 14:05 or 2026-12-21T14:05:00Z."""
 
-from __future__ import annotations
-
 import re
 import sys
 from datetime import UTC, datetime, time, timedelta

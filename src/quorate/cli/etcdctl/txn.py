@@ -1,7 +1,5 @@
 """`txn`: read comparisons, success requests and failure requests from stdin. An empty line ends each section."""
 
-from __future__ import annotations
-
 import re
 import sys
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE

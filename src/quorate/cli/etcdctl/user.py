@@ -1,7 +1,5 @@
 """The `user` commands. Scripts change users by the hundred, so those commands do not import protobuf."""
 
-from __future__ import annotations
-
 import sys
 from itertools import takewhile
 

@@ -1,7 +1,5 @@
 """`watch`: print events until interrupted, and optionally run a command for each. With -i, read watches from stdin."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

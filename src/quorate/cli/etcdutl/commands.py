@@ -1,7 +1,5 @@
 """The declarations of etcdutl's commands: names, flags, help texts, and the function that runs each."""
 
-from __future__ import annotations
-
 from quorate.cli.etcdctl.flags import WRITE_OUT_FLAG, restore_flags
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.framework.flags import number, seconds, switch, text

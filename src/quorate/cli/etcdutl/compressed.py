@@ -4,8 +4,6 @@ The database reader maps its file, so the snapshot is first decompressed into a 
 the operating system removes it when the process exits, even after SIGKILL.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

@@ -1,7 +1,5 @@
 """The context of an etcdutl command: its flags, the disk and a log."""
 
-from __future__ import annotations
-
 import sys
 from datetime import datetime
 from functools import cached_property

@@ -1,7 +1,5 @@
 """`defrag`, `migrate`, `backup` and `check v2store`: the commands that work on a data directory."""
 
-from __future__ import annotations
-
 import time
 
 from quorate.cli.etcdutl.context import Context

@@ -1,7 +1,5 @@
 """The entry point of `etcdutl`. Usage errors are printed twice, because upstream's cobra and main both print them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

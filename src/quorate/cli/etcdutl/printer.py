@@ -1,7 +1,5 @@
 """The output formats of `snapshot status` and `hashkv` (etcd: etcdutl/etcdutl/printer*.go)."""
 
-from __future__ import annotations
-
 from json import dumps
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`snapshot status`, `snapshot restore`, `snapshot save` (which only points to etcdctl) and `hashkv`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.units import human_bytes

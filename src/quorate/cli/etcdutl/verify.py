@@ -3,8 +3,6 @@
 Exit codes: 0 no problems; 1 the check could not run; 2 problems were found.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import asdict

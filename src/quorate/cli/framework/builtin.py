@@ -1,7 +1,5 @@
 """The `version` and `options` commands of etcdctl and etcdutl."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.program import Context
 from quorate.cli.framework.usage import flag_rows
 from quorate.version import ETCD_VERSION, VERSION

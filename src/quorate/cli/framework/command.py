@@ -1,7 +1,5 @@
 """Command declarations, and cobra's rules for finding the command that a command line names."""
 
-from __future__ import annotations
-
 from quorate._typing import Any, Callable, Mapping, Sequence, import_module
 from quorate.cli.framework.flags import Flag, switch
 

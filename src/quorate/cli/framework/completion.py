@@ -5,8 +5,6 @@ All use one algorithm. They walk the words before the cursor and skip the values
 replaces the list of commands and adds its flags to those in scope. If nothing matches, the shell completes file names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

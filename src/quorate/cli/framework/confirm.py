@@ -1,7 +1,5 @@
 """Asks the user before a change that is hard to undo."""
 
-from __future__ import annotations
-
 import sys
 
 from quorate.cli.framework.program import ERROR, ExitError

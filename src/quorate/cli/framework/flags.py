@@ -4,8 +4,6 @@
 `GoFlagSet` follows Go's flag package: one or two dashes, until `--` or the first word that is not a flag.
 """
 
-from __future__ import annotations
-
 import os
 
 from quorate._typing import Any, Callable, Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Unlike `usage`, this module wraps text to fit an 80-column terminal, keeps comma
 answers a usage error with one hint instead of the full help, and rejects an unknown subcommand of a group.
 """
 
-from __future__ import annotations
-
 import sys
 
 from quorate._typing import Sequence

@@ -9,8 +9,6 @@ The module also has the error texts of Go's os/exec for child processes. Source:
 runtime/sigtab_linux_generic.go.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -5,8 +5,6 @@ output format or value; 5 interrupted or canceled; 128 invalid arguments. A comm
 pkg/cobrautl/error.go.
 """
 
-from __future__ import annotations
-
 import sys
 
 from quorate._typing import Any, Sequence

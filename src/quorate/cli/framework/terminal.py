@@ -4,8 +4,6 @@ The commands that upstream etcd has print the same bytes on a terminal as in a p
 terminals (`kubectl exec -it`). So only Quorate's own commands use colours. $NO_COLOR turns colours off.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

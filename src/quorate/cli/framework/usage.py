@@ -1,7 +1,5 @@
 """Help in cobra's layout (spf13/cobra: UsageTemplate; spf13/pflag: FlagUsages), and etcdctl's variant of it."""
 
-from __future__ import annotations
-
 from textwrap import indent
 
 from quorate._typing import Sequence

@@ -1,7 +1,5 @@
 """`quorate blame`: show from the members' audit logs who wrote or deleted a key."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

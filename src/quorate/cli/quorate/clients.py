@@ -1,7 +1,5 @@
 """`quorate clients`: list the client connections of all members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.base.units import SECOND, human_bytes

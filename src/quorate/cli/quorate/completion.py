@@ -1,7 +1,5 @@
 """`quorate completion`."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.completion import SHELLS
 from quorate.cli.framework.program import Context
 from quorate.cli.quorate.commands import Passthrough

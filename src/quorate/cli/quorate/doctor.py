@@ -1,7 +1,5 @@
 """`quorate doctor`: check a cluster's health and suggest fixes, or print the runbook for a check."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """`quorate du`: show space usage by key prefix."""
 
-from __future__ import annotations
-
 import json
 
 from quorate.base.gotext import encode

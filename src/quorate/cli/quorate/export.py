@@ -1,7 +1,5 @@
 """`quorate export`: read keys from a cluster or a snapshot file, and print them as a YAML map."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

@@ -1,7 +1,5 @@
 """The global flags of `quorate`: all of etcdctl's. Help shows only the main ones, with shorter descriptions."""
 
-from __future__ import annotations
-
 from quorate.cli.etcdctl.flags import GLOBAL_FLAGS as ETCDCTL_FLAGS
 from quorate.cli.framework.flags import Flag
 

@@ -4,8 +4,6 @@ A passthrough command (`server`, `ctl`, `utl`, `certs`, `benchmark`) calls the o
 before any signal handler or stream is changed. So signals, stdin, exit codes and PID 1 behave as in that program.
 """
 
-from __future__ import annotations
-
 import sys
 
 from quorate._typing import NoReturn, Sequence

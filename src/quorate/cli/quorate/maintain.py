@@ -1,7 +1,5 @@
 """`quorate maintain`: run one round, and print what it did. Warnings and problems go to stderr."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import asdict

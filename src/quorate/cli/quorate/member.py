@@ -4,8 +4,6 @@ The settings of the new member go to stdout, so that they can be piped or append
 stderr. With `-w json`, stdout has one JSON object per line for each event instead.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

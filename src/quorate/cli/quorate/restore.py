@@ -1,7 +1,5 @@
 """`quorate restore`."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import ExitStack, closing

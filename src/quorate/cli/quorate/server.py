@@ -1,7 +1,5 @@
 """The flags and subcommands of `etcd` as one `Command`, for the completion of `quorate server`."""
 
-from __future__ import annotations
-
 from quorate.cli.etcd.flags import definitions
 from quorate.cli.etcd.proxies.commands import PROXIES
 from quorate.cli.framework.command import Command

@@ -1,7 +1,5 @@
 """`quorate slow`: list the recent slow requests of all members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """`quorate version`."""
 
-from __future__ import annotations
-
 import json
 import platform
 

@@ -1,7 +1,5 @@
 """The base of the client classes: the connection, the login and the translation of errors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Self, TypeVar

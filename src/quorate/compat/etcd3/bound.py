@@ -1,7 +1,5 @@
 """Results that refer to their client, which cannot be pickled or copied."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any, ClassVar, NoReturn, Self
 

@@ -1,7 +1,5 @@
 """The complete client class. `timeout` limits every call, in seconds; without it, calls have no deadline."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from typing import IO

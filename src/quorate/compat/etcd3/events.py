@@ -1,7 +1,5 @@
 """Events of a watch."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.proto import kv_pb2

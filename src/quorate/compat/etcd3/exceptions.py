@@ -4,8 +4,6 @@ If the program has imported grpcio, an RpcError is also a `grpc.RpcError`, and i
 existing `except` clauses keep working, and other programs do not need grpcio.
 """
 
-from __future__ import annotations
-
 import sys
 from functools import cache
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Leases. They are not renewed automatically: the program must call `refresh`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorate.client.ranges import AnyLease

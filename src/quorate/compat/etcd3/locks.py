@@ -4,8 +4,6 @@ They exclude holders that use python-etcd3, and expire after their TTL unless th
 `quorate.client` renew themselves, queue their waiters and report when they are lost.
 """
 
-from __future__ import annotations
-
 import uuid
 from contextlib import suppress
 

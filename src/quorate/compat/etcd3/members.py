@@ -1,7 +1,5 @@
 """Members of the cluster, their state and their alarms."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -5,8 +5,6 @@
 A failed call raises `exceptions.RpcError`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Final, Generic, TypeVar

@@ -3,8 +3,6 @@
 client.transactions.value("key") == "old"        client.transactions.version("key") > 0
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self

@@ -1,7 +1,5 @@
 """Small conversions."""
 
-from __future__ import annotations
-
 from quorate.client.ranges import AnyLease, as_bytes, prefix_end
 
 to_bytes = as_bytes

@@ -4,8 +4,6 @@ Unlike in python-etcd3, a watch survives broken connections. A callback gets an 
 permanently, and is not called again after that.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import queue

@@ -9,8 +9,6 @@ have any size. Above two fragments it is *large*: large revisions are read one a
 `watch_revisions` is not exhausted, so that budget is exceeded by one revision at most.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from functools import partial
 from heapq import heappop, heappush

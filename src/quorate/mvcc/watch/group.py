@@ -8,8 +8,6 @@ Watchers of the same range share one entry. Matches have a fixed order: by index
 the order in which the watchers were added.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from typing import Final
 

@@ -26,8 +26,6 @@ A stream with unsynced watchers is a job of its client, and pins the history tha
 turns, one batch each (see `catch_up`).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final

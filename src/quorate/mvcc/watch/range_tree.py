@@ -12,8 +12,6 @@ that end before the key:
 Adding or removing a watcher costs O(log n). Finding m ranges costs at most O((m + 1) log n).
 """
 
-from __future__ import annotations
-
 from quorate.mvcc.watch.watcher import FROM_KEY, Watcher
 
 

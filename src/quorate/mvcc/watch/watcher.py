@@ -1,7 +1,5 @@
 """A watcher, the sink that it delivers to, and the encoding of its events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads snapshots and segments: downloads them, checks their checksums, and decrypts and decompresses them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import deque

@@ -4,8 +4,6 @@ obstore reads the credentials from the environment itself. It ignores the variab
 AWS_ALLOW_HTTP, once it is given timeouts, and it does not know AWS_CA_BUNDLE. No text made here holds a secret.
 """
 
-from __future__ import annotations
-
 import html
 import os
 import re

@@ -5,8 +5,6 @@ from the archive starts the next one. A window is a range of revisions that can 
 snapshot and extends as far as segments follow without a gap.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace

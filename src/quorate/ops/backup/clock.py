@@ -5,8 +5,6 @@ first agent's wall-clock time, each agent continues it with its monotonic clock,
 runs. It therefore orders all writers and histories, and never overstates an age.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from quorate.ops.backup.host import Host

@@ -1,7 +1,5 @@
 """Compression with zstd, and encryption with age (https://age-encryption.org/v1) to X25519 public keys."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Sequence
 from functools import lru_cache

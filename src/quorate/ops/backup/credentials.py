@@ -1,7 +1,5 @@
 """Reads a bucket's credentials from the file in the URL option `credentials-file`. No error quotes the file."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

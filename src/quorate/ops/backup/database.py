@@ -4,8 +4,6 @@ A member keeps an index of all keys in memory. Here the same question, which rec
 revision, is answered by `live_records` with a temporary file.
 """
 
-from __future__ import annotations
-
 import hashlib
 import marshal
 import mmap

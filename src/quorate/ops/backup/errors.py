@@ -1,7 +1,5 @@
 """The errors of backup operations. Their texts are written for the operator."""
 
-from __future__ import annotations
-
 
 class ArchiveError(Exception):
     """An operation on an archive failed."""

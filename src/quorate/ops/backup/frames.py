@@ -6,8 +6,6 @@ A watch reports only changes of keys, so the agent learns everything else by pol
 `revision`, which can be lower than that of the events before it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from typing import IO, Final, NamedTuple

@@ -4,8 +4,6 @@ Each `Store` names its host, so code that has a store needs no further argument.
 that runs in virtual time. Coroutines wait with asyncio, whose time comes from the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

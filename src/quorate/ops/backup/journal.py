@@ -13,8 +13,6 @@
 Superseded records are deleted, but a locked bucket can keep millions. So `heads` is listed from the last checkpoint.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import re

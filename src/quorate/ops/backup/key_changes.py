@@ -4,8 +4,6 @@ Segments are read from the newest to the oldest, until enough changes are found.
 they have no times. Segments of several writers may overlap; the writer that saw a revision first has its time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import groupby, takewhile

@@ -7,8 +7,6 @@ Each name contains the random ID of its writer. Two agents therefore never write
 conditional writes. STEADY is the archive's steady time (see `clock`); in format 1, TIME stands for it.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Retention policies, such as `all:2d,hourly:7d,daily:30d,monthly:1y`, and the snapshots that a policy keeps."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise

@@ -1,7 +1,5 @@
 """How long operations report their progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 Progress = Callable[[str, int, int], None]

@@ -3,8 +3,6 @@
 Each is one line, `{"format": 2, "sha256": ..., "data": {...}}`. Readers ignore unknown fields of `data`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable

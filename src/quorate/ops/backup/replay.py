@@ -4,8 +4,6 @@ Segments of several writers may overlap. Each revision is taken from the first s
 matters only if no other has its content. `ancestry` decides which writers' segments belong to the snapshot.
 """
 
-from __future__ import annotations
-
 import marshal
 from collections import deque
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The database is rebuilt without free pages and without the revisions that the cl
 all later changes appended could exceed the quota that the cluster itself stayed under.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

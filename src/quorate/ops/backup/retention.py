@@ -14,8 +14,6 @@ Those of Monday and Tuesday evening were the newest at a midnight. `verified_bas
 and `_assert_expendable` checks the result by a simpler rule before anything is recorded or deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import filterfalse, islice, pairwise, takewhile

@@ -1,7 +1,5 @@
 """Lists the segments of a history quickly and in little memory. The default policy keeps up to 172,800 of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, takewhile

@@ -1,7 +1,5 @@
 """Temporary files. They hold unencrypted data, so they have no name and disappear with the process."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

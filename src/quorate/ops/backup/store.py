@@ -3,8 +3,6 @@
 All methods block, may be called from several threads, and raise StoreError. A `put` is atomic and durable.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -12,8 +12,6 @@ An empty member restores only the history that was written last. It waits for a 
 A member that moves between two addresses more than once looks like two clusters that take turns, so 2 applies to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

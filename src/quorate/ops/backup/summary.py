@@ -1,7 +1,5 @@
 """Describes an archive as JSON, for `backup list`, `doctor` and the console. Times are RFC 3339 in UTC, or null."""
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Turns what the operator asks for (a revision, a time, a deleted key) into a point in one history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ The jumps divide a history into epochs, in each of which the clock was continuou
 ambiguous. A time in no epoch fell into downtime, or the clock skipped it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise

@@ -3,8 +3,6 @@
 At run time both are `int`. Unlike with `NewType`, a comparison is checked too, and adding a duration keeps the type.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, Self, overload
 
 if TYPE_CHECKING:

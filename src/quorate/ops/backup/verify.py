@@ -4,8 +4,6 @@ A missing object is found because another one names it. A head names its writer'
 names its predecessor and the snapshot before it, and every snapshot and segment names its writer.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 

@@ -4,8 +4,6 @@ The facts come from the archive if it was listed, and otherwise from the members
 shows a continuous backup has no finding.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from datetime import datetime

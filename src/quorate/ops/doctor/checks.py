@@ -5,8 +5,6 @@ dashes, and is the key of its runbook in `runbooks`. A check that needs metrics 
 read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 

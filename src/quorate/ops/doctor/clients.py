@@ -1,7 +1,5 @@
 """The checks for clients that harm a cluster: watchers that have stopped reading, and repeated large lists."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Doctor cannot know which member is correct, so no advice may destroy a copy of the data while divergence is suspected.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping
 from functools import reduce

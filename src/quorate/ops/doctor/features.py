@@ -4,8 +4,6 @@ These are facts, not findings, so they never change doctor's exit status. A memb
 evidence. No member knows of a separate backup agent, which is an ordinary client, so only the archive can show one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 

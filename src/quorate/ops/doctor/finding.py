@@ -1,7 +1,5 @@
 """The result type of the checks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

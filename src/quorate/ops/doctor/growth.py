@@ -1,7 +1,5 @@
 """The check for prefixes that --limit-prefix-growth limits, or is about to."""
 
-from __future__ import annotations
-
 from quorate.ops.doctor.finding import ERROR, WARNING, Found
 from quorate.ops.probe.autopilot import PREFIX_BYTES, PREFIX_LIMITED
 from quorate.ops.probe.state import ClusterState

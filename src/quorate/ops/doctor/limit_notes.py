@@ -3,8 +3,6 @@
 Names and remedies come from the members, so a limit of a newer Quorate is shown too.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from quorate.base.units import SECOND

@@ -4,8 +4,6 @@ They apply some transactions and permission changes differently from later versi
 only beside such a version, so it is a warning in a mixed cluster, and otherwise a note.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

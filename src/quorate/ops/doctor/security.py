@@ -1,7 +1,5 @@
 """The checks for expiring certificates, unauthenticated ports and conflicting permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from urllib.parse import urlsplit

@@ -4,8 +4,6 @@ A split happens if old members return after --force-new-cluster, or if several m
 --initial-cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.ops.doctor.finding import ERROR, Found

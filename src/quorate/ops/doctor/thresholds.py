@@ -1,7 +1,5 @@
 """The thresholds of the checks. The checks apply them, the runbooks quote them, and `quorate top` colors by them."""
 
-from __future__ import annotations
-
 # Consensus
 PEER_GRACE_S = 15  # time that a member gets after its start to connect to its peers
 RECENT_LEADER_CHANGES = 2  # while doctor runs

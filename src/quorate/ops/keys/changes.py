@@ -7,8 +7,6 @@ A progress notification shows that the watch has caught up. Old servers may send
 the watch covers all keys instead, and so ends with an event at the current revision.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import deque

@@ -6,8 +6,6 @@ etcdctl omits empty and zero fields, so an empty value looks like one that --key
 relied on: jq rounds 64-bit integers, and a filter leaves `count` as it was. Errors name their place as a jq path.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

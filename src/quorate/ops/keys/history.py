@@ -8,8 +8,6 @@ A watch from an old revision would work too, but upstream etcd would read everyt
 values, before it serves the next write.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from quorate.client.aio import Client

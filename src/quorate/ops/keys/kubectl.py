@@ -4,8 +4,6 @@ The API server stores some kinds in an older API version than it serves, and fil
 Those defaults are not in the stored value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

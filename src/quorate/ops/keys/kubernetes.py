@@ -21,8 +21,6 @@ Since Kubernetes 1.38, a value may be in a compression frame (k8s.io/apiserver: 
 The body is the value itself (algorithm 0), or its length as a varint and a raw DEFLATE stream (algorithm 1).
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -4,8 +4,6 @@ Lines that occur exactly once in each text, in the same order, serve as anchors 
 Myers algorithm finds the fewest changes until STEPS_MAX is used up. Whatever remains then counts as changed.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ YAML is read as events, so no scalar gets a type, and a nested map is refused be
 reader, because YAML parsers refuse or misread tabs, surrogate pairs and long keys in it. No error quotes a value.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

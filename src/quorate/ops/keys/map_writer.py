@@ -4,8 +4,6 @@ PyYAML's emitters are not used, because their output differs with and without li
 spelled out, because Python's change with its Unicode version. Only the header and the end marker have "#" in column 1.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode, encodebytes
 from typing import Final

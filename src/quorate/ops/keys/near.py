@@ -5,8 +5,6 @@ Earlier revisions are sampled with count-only reads, which can miss short-lived 
 would make upstream etcd read all values that were written since.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Read key ranges page by page, in a way that costs upstream etcd little."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.client.aio import Client

@@ -1,7 +1,5 @@
 """Format values for display: Kubernetes objects as kubectl shows them, indented JSON, text, or a hex dump."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -5,8 +5,6 @@ etcd, all keys are read page by page at one revision. History is then known only
 use minus the live keys. Members do not count single keys, so the largest keys outside the levels are always read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from bisect import insort

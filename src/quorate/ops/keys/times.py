@@ -7,8 +7,6 @@
 If neither source exists, or the history does not reach back far enough, the time is unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ A client cannot ask for --max-txn-ops and --max-request-bytes, so the limits sta
 when a transaction is refused. Transactions are not nested, because that would need a --max-txn-ops of at least 2.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A watch cannot omit values, so every written value is transferred. Run this only while a user is looking at the result.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the .snap files of a stopped member without locking or changing them, and writes a new WAL."""
 
-from __future__ import annotations
-
 from quorate.interfaces import Disk, Log
 from quorate.ops.offline.files import Paths
 from quorate.raft.types import Snapshot

@@ -1,7 +1,5 @@
 """Verifies the database of a stopped member: its pages, its buckets, and every key and value that etcd stores."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Final

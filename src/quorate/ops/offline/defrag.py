@@ -4,8 +4,6 @@ The copy is written next to the database, fsynced, and renamed over it, so a cra
 file. Source: etcd's etcdutl/etcdutl/defrag_command.go, server/storage/backend/backend.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The paths of a data directory, and helpers that open a stopped member's database for reading or for one write."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

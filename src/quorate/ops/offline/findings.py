@@ -1,7 +1,5 @@
 """The report of `etcdutl verify`: facts about the files, and findings with their location and advice."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -5,8 +5,6 @@ are equal. Nothing is written. A scheduled but unfinished compaction counts as f
 starts from the file.
 """
 
-from __future__ import annotations
-
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log
 from quorate.mvcc.hash import RevisionHash, RevisionHasher

@@ -7,8 +7,6 @@ WAL. WAL entries that change members or their attributes become empty entries, w
 Source: etcd 3.5's etcdutl/etcdutl/backup_command.go.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

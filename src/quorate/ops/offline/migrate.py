@@ -6,8 +6,6 @@ the file; to roll back, downgrade the running cluster instead. A downgrade is re
 the older version cannot apply. Source: etcd's server/storage/schema.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import CorruptError

@@ -15,8 +15,6 @@ Not detected: changed bytes in a value or a lease ID, or in a key that has only 
 Source: etcd's server/storage/mvcc/kvstore.go and kvstore_txn.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import CorruptError

@@ -9,8 +9,6 @@ talk to the old cluster. The directory is built under a temporary name and renam
 cannot start from an interrupted restore. Source: etcd's etcdutl/snapshot/v3_snapshot.go.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -5,8 +5,6 @@ whatever their page layout. The file may be a snapshot, whose last 32 bytes are 
 database copied from a data directory.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from google_crc32c import extend

@@ -5,8 +5,6 @@ those that publish a member's attributes or set the cluster version.
 Source: etcd 3.5's etcdutl/etcdutl/check_command.go.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ bbolt pages have no checksums, so changed bytes in a value, a password or a leas
 values, compare the HashKV with another member's (`etcdutl hashkv`, `etcdctl endpoint hashkv`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import CorruptError

@@ -9,8 +9,6 @@ collects suspects. These are read again between two rounds of AuthStatus. Every 
 both rounds are equal, all responses between them describe one position in the Raft log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence

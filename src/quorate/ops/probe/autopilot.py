@@ -1,7 +1,5 @@
 """What autopilot has done in a cluster. Each member knows only its own actions, so their lists are merged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

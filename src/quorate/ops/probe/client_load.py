@@ -4,8 +4,6 @@ Quorate members name their clients. Upstream etcd has only totals in its metrics
 read again after a pause, because a single list or a watcher that is catching up looks the same for a moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import time

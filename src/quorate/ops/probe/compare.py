@@ -1,7 +1,5 @@
 """Find diverged members by comparing their revisions, their hashes, and their users and roles."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

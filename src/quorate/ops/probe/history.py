@@ -1,7 +1,5 @@
 """Ask a member for its history ID, and for the peers that have another one. See docs/concepts/self-repair.md."""
 
-from __future__ import annotations
-
 from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError

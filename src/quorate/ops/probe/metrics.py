@@ -1,7 +1,5 @@
 """Parse a member's /metrics: the subset of the Prometheus text format that etcd uses."""
 
-from __future__ import annotations
-
 import math
 import re
 import sys

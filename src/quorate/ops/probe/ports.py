@@ -1,7 +1,5 @@
 """Probe a member's ports: whether one accepts connections, hangs, serves plaintext, or requires a certificate."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Decide which members are down, and how many more failures the cluster tolerates."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from quorate.proto import rpc_pb2 as pb

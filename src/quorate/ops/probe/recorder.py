@@ -13,8 +13,6 @@ Reading /metrics is most of the cost. So while the recorder is `unwatched`, it f
 If none has changed since the last two samples, it repeats the previous moment, at most REPEATS_MAX times in a row.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

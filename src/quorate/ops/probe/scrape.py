@@ -1,7 +1,5 @@
 """One HTTP GET from a member, usually of /metrics. The response also reveals its clock and its certificates."""
 
-from __future__ import annotations
-
 import asyncio
 import email.utils
 import http

@@ -1,7 +1,5 @@
 """Whether a member serves, as it reports itself. docs/concepts/self-repair.md describes the states."""
 
-from __future__ import annotations
-
 from quorate.ops.probe.metrics import Metrics
 
 NOT_VOTING = ("other_history", "files_gone", "removed")

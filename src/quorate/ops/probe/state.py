@@ -1,7 +1,5 @@
 """The state of a cluster at one moment, as `cluster` collects it for doctor."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Conclusions from the Status responses of all members: active alarms and skipped revisions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

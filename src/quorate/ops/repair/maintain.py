@@ -1,7 +1,5 @@
 """One round of maintenance: compact, defragment one member at a time, and disarm NOSPACE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Remove members by name, one at a time. Every attempt looks the names up again, so the command can be repeated."""
 
-from __future__ import annotations
-
 from functools import partial
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Carry out a plan of `replace_plan`. Every attempt at a step starts from a new view of the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

@@ -16,8 +16,6 @@ which its successor does not have. A learner has no name until it has started, a
 another new member, and refuses the other rows that remove.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Read a `View` of a cluster, repeatedly, and send changes to chosen members."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

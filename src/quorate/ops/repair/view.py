@@ -1,7 +1,5 @@
 """The members of a cluster and their health at one moment."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ A file keeps its number when it is rotated, so (number, offset) names a place in
 Everything here blocks, and raises OSError. One thread writes, and another may read.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ This runs in a thread, but shares the interpreter with the event loop. So lines 
 substrings, few are parsed, and the thread pauses after each block. Lines that cannot be parsed are skipped.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

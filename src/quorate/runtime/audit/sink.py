@@ -7,8 +7,6 @@ The database commits only after the lines of its entries are written, so that a 
 from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all while the file is stuck.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import queue

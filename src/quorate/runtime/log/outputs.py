@@ -7,8 +7,6 @@ time, such as etcd-2026-11-21T00-21-09.666.log, and end in .gz if they are compr
 Source: etcd's server/embed/config_logging.go, client/pkg/logutil/zap_journal.go; natefinch/lumberjack.
 """
 
-from __future__ import annotations
-
 import calendar
 import errno
 import json

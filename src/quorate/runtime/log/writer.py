@@ -6,8 +6,6 @@ waits until its line is written, so that the line survives if the process is kil
 full queue drops its oldest lines.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

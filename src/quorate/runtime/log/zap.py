@@ -11,8 +11,6 @@ Sampling is etcd's: of identical messages within one second, the first 100 are l
 Source: etcd's client/pkg/logutil/zap.go and server/embed/config_logging.go.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

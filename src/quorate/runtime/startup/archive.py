@@ -1,7 +1,5 @@
 """Runs the child process that reads the archive for a member without data (`quorate.cli.etcd.self_restore`)."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -3,8 +3,6 @@
 Source: the kernel's admin-guide/cgroup-v2.rst and scheduler/sched-bwc.rst, cgroup_namespaces(7), proc_pid_mountinfo(5).
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Finds the default address to advertise: that of the interface with the default route."""
 
-from __future__ import annotations
-
 import fcntl
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Warns at the start if the platform lacks something, so that the member falls back to a much slower method."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import google_crc32c

@@ -6,8 +6,6 @@ Otherwise every page of a list faults its memory in again, which is a quarter of
 Source: mallopt(3).
 """
 
-from __future__ import annotations
-
 import ctypes
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: the kernel's admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ It has its own thread, because restoring and loading data block the member's. A 
 blocked event loop still fails /livez. The ports stay bound until the process exits, so no connection is refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

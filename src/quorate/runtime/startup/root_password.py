@@ -1,7 +1,5 @@
 """Reads the file of --initial-root-password-file."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.auth.password import MAX_BYTES

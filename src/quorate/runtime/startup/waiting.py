@@ -1,7 +1,5 @@
 """What the client and metrics ports answer while a member waits to start: it is alive, not ready, and says why."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.gotext import to_json

@@ -5,8 +5,6 @@
 Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypto/tls.CipherSuites.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from typing import Final

@@ -8,8 +8,6 @@ are verified like any other client. The `verify` methods may run in another thre
 Source: etcd's client/pkg/transport/listener.go (baseConfig, ServerConfig, ClientConfig).
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from datetime import UTC, datetime

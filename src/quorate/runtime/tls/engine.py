@@ -10,8 +10,6 @@ discards them and returns the alert that Go would send.
 cryptography removes C bindings that pyOpenSSL does not use. All such bindings are optional here and in `records`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

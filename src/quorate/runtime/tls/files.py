@@ -4,8 +4,6 @@ Each use checks the file with stat, and reads it again if it has changed. A stat
 the clock's resolution, so a file that is younger than `SETTLED_NS` is read every time.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from typing import Final

@@ -9,8 +9,6 @@ number is a size in bytes, and "2+" is a 2-byte length followed by that many byt
     server_name  extension type 0: list length 2, kind (0 is a host name) 1, name 2+
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 KEPT_BYTES: Final = 2048

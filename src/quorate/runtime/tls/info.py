@@ -3,8 +3,6 @@
 Source: etcd's client/pkg/transport/listener.go (TLSInfo); `describe` is its String method.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

@@ -13,8 +13,6 @@ it does not report why a handshake failed or for which client, cannot change a l
 between the handshake and the first byte, and keeps a 256 KiB buffer per connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ It calls pyOpenSSL's C binding directly. pyOpenSSL's own methods allocate a buff
 the throughput of small reads. pyproject.toml limits pyOpenSSL's version because of that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Generates self-signed certificates for auto TLS. Source: SelfCert in etcd's client/pkg/transport/listener.go."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ A connection passes these steps in order:
 Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logging.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -12,8 +12,6 @@ pool, or from the budget for requests. Only then is their connection slowed (`wi
 which delays its reads.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -27,8 +27,6 @@ entry is executed as the user in its header (`machine.info`).
 Source: etcd server/etcdserver/server.go (applyEntries) and apply/apply.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import cast
 

@@ -9,8 +9,6 @@ here. Quorate serves such requests after a read index instead.
 Source: etcd's server/etcdserver/apply/apply_auth.go (needAdminPermission) and apply.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, cast
 

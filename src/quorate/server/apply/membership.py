@@ -7,8 +7,6 @@ configuration and needs no shadow.
 Source: etcd server/etcdserver/server.go (applyConfChange).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast

@@ -18,8 +18,6 @@ only the database has, and `apply.membership` completes it when the rest has arr
 A correction is stored by the database's next commit. After a crash, the next start makes it again.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -3,8 +3,6 @@
 Due times are rounded down to slots, and each slot has one timer, so that the cost of a proposal is constant.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial

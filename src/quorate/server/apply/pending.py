@@ -1,7 +1,5 @@
 """A request on its way through the Raft log."""
 
-from __future__ import annotations
-
 from quorate.auth.store import AuthInfo
 from quorate.interfaces import Completion
 from quorate.server.audit.origin import Origin

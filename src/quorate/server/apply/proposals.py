@@ -21,8 +21,6 @@ A proposal is repeated only with proof that its latest attempt is lost, so it is
   the write. Leader-only proposals are not repeated, because the decision behind them ends with the term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ Raft must apply such a configuration change again, unless it was rejected the fi
 database without a storage version it is also authoritative; see `old_membership`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

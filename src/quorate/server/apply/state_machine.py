@@ -11,8 +11,6 @@ A write that touches more than `part_keys` keys, or reads an uncached range, is 
 `unfinished` is then set, and `resume` does the rest in chunks. Nothing else may be executed in the meantime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.auth.store import NOBODY, AuthStore

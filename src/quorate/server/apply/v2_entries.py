@@ -6,8 +6,6 @@ others come from clients, and change only the v2 store, which Quorate does not k
 Source: etcd server/etcdserver/apply_v2.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import CorruptError

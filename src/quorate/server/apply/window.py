@@ -22,8 +22,6 @@ Each proposal has a position: the bytes admitted up to its end. An applied one a
 proposals that were lost on their way to the leader do not keep the window closed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND

@@ -1,7 +1,5 @@
 """Names the method of a request, and what it acts on. Values, passwords, hashes and tokens are never read here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ bcrypt limits how fast new guesses can cause records. Nothing slows a guess that
 by user, and reported once per period.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

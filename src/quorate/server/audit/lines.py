@@ -4,8 +4,6 @@ A line is one JSON object in printable ASCII, so no key or name can end a line o
 sequence. Each function returns fields with a leading comma, ready to be joined.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import time

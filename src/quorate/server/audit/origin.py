@@ -4,8 +4,6 @@ A member that audits adds the origin and its time to the entry's header (`Reques
 member can record them. A client cannot supply them, because its bytes are enclosed in another field of the entry.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -12,8 +12,6 @@ until it has reached the file's newest entry, and compares that entry. If its ow
 Raft log, the file is of another history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, ParamSpec
 

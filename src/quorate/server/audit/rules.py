@@ -5,8 +5,6 @@
 The first rule whose conditions all hold decides. A record that no rule matches is written.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from typing import Final

@@ -4,8 +4,6 @@ Only Raft's messages count. A member that misses polls but applies entries would
 A leader without quorum steps down within two election timeouts, so the members that are down are a minority.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import SECOND

@@ -1,7 +1,5 @@
 """The actions of --autopilot: disarming, compaction, defragmentation, and moving leadership."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

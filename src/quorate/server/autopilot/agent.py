@@ -14,8 +14,6 @@ partitioned, its copy may overlap with another. That costs no vote, because a me
 A member without --autopilot reports too, because its size and its manual defragmentations matter. It takes no command.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from quorate.errors import reason_of

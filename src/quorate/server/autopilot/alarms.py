@@ -4,8 +4,6 @@ Disarming too early is safe: a member that is still full raises its alarm again 
 alarm of a member that is down is disarmed too. If it returns with a full file, it raises the alarm and is defragmented.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.base.units import human_bytes

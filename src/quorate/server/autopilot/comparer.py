@@ -10,8 +10,6 @@ A large upstream member never hashes. Members ask for a comparison in their repo
 repeats none. Each comparison is followed by a pause that grows with the duration of its hashes.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

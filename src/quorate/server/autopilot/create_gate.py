@@ -8,8 +8,6 @@ So a lagging member never refuses an update, and Kubernetes' create of an existi
 check does not see earlier writes that are still in flight, so a put can recreate a key that is being deleted.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import closing
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ The status is stored in `history.quarantine`. A DIVERGED member still votes and 
 over, and neither sends nor installs a snapshot. Without --autopilot, a member ignores the file and all verdicts.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

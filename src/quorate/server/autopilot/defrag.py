@@ -1,7 +1,5 @@
 """Rolling defragmentation: chooses one member at a time, the leader last, and follows the outcome in its reports."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

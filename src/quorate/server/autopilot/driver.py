@@ -9,8 +9,6 @@ It has three parts, which restart separately after a bug (`sched.supervisor`):
     data-comparison  there are no rounds, so both of the above apply. Members that are new or diverged keep waiting.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

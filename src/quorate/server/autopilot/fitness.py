@@ -14,8 +14,6 @@ BUSY_RATIO excludes the first two, and `_has_more_cpu` the third. If the slownes
 reason, `MoveLimit` makes the moves rare.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ As the database nears WARN_PERCENT of the quota, the leader reads it once, in ti
 PICKS records. After that it reads only new revisions.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from functools import partial
 from typing import Final

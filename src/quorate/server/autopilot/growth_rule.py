@@ -21,8 +21,6 @@ Sizes come from a sample, and drift by several percent while keys are replaced. 
 the growth. A baseline follows the data down only below LIFT_PERCENT, so recreating deleted keys is not growth.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from copy import copy

@@ -1,7 +1,5 @@
 """Has members hash their keys at one revision, for `comparer` and `recheck`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Autopilot's actions and warnings. Each is logged, and kept for the AutopilotStatus RPC. Actions are also counted."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -3,8 +3,6 @@
 A starved leader often misses the deadline of its own rounds, so this runs on ticks, and also uses late reports.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Measures how fast this member's CPU and disk are, for `fitness`."""
 
-from __future__ import annotations
-
 from quorate.base.units import SECOND
 from quorate.proto.autopilot_peer_pb2 import Effort
 from quorate.server.shared.components import ServerComponents

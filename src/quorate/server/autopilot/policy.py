@@ -7,8 +7,6 @@ A compaction cannot be undone, so it waits for a defragmentation that might be e
 meanwhile (`may_compact`). It is never done for a quota that looks like a mistake (`has_wrong_quota`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.fragmentation import DEFRAG_GAIN_PERCENT, FRAGMENTED_BYTES, FRAGMENTED_PERCENT

@@ -4,8 +4,6 @@ A round ends when all members have responded, or at its deadline. Later response
 previous poll is still in flight is skipped, so an unreachable member does not slow down the rounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,7 +1,5 @@
 """Promotes the learners that were added for it. This is the only such rule: automatic membership uses it too."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -5,8 +5,6 @@ revision that the voters had when the hashes were first equal. A compaction's st
 that revision. Every other attempt uses such a hash, which even a large upstream member returns without a stall.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.comparison import Sample, agrees, equal_to

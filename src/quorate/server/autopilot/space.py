@@ -5,8 +5,6 @@ fullest member. The scan begins early, so that little is left to read when the c
 Scans have the priority of client jobs, because background work gets little time under the load that makes them urgent.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

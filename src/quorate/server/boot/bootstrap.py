@@ -26,8 +26,6 @@ joining member that crashed before it received anything.
 Source: etcd's server/etcdserver/bootstrap.go, server/config/config.go, server/storage/backend.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace

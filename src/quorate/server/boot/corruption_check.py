@@ -8,8 +8,6 @@ upstream member. The requests block, because nothing is being served yet.
 Source: etcd server/etcdserver/corrupt.go (InitialCheck) and server/embed/etcd.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.comparison import UPSTREAM_HASH_BYTES, Sample, agrees

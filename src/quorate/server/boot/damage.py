@@ -3,8 +3,6 @@
 The log, `etcdutl verify` and `quorate doctor` all give this advice.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from quorate.errors import LocalDamageError

@@ -1,7 +1,5 @@
 """Creates and checks a member's directories before any file in them is opened."""
 
-from __future__ import annotations
-
 import errno
 from stat import S_IFDIR, filemode
 from typing import Final

@@ -1,7 +1,5 @@
 """Tells an empty member from one with data, before it starts."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from quorate.interfaces import Disk, Loop, NullLog

@@ -1,7 +1,5 @@
 """Validates --initial-cluster against a member's name and URLs (etcd: server/config/config.go, VerifyBootstrap)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.start_error import StartError

@@ -7,8 +7,6 @@ before its database's index is padded with empty entries.
 Source: etcd's server/etcdserver/bootstrap.go, raft's bootstrap.go, server/storage/util.go.
 """
 
-from __future__ import annotations
-
 from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, Cluster
 from quorate.membership.member import Member, member_json, promote_json
 from quorate.raft.codec import encode_conf_change

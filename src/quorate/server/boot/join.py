@@ -12,8 +12,6 @@ The runtime makes the requests (`PeerProbe`). They may block, because nothing is
 Source: etcd server/etcdserver/{bootstrap,cluster_util}.go and api/membership/cluster.go (ValidateClusterAndAssignIDs).
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from itertools import count

@@ -14,8 +14,6 @@ Three events change a database without entries that describe the change. A repla
 A database names neither its cluster nor its member, so `mismatch` compares its contents with the log.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from typing import Final

@@ -17,8 +17,6 @@ snapshot. Such files look exactly like those of a member that crashed before its
 restore of a snapshot without any data.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.start_error import StartError

@@ -1,7 +1,5 @@
 """Reads and checks a database without using it: its position in the Raft log, and whether a member can load it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError

@@ -11,8 +11,6 @@ term than the database's. A freshly restored database has no such entry, and lat
 Source: etcd 3.5.1's server/etcdserver/cindex/cindex.go (UnsafeUpdateConsistentIndex).
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack, suppress
 
 from quorate.base.start_error import StartError

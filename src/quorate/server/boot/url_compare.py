@@ -6,8 +6,6 @@ that the system prefers. Quorate accepts both.
 Source: etcd's pkg/netutil/netutil.go (URLStringsEqual), whose error texts are used.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Sequence
 

@@ -10,8 +10,6 @@ stores a leader's snapshot with v2 keys.
 Source: etcd 3.6's server/storage/util.go (AssertNoV2StoreContent).
 """
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads, interprets and validates the contents of the WAL, for a restart and for the offline tools."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 from google.protobuf.message import DecodeError

@@ -14,8 +14,6 @@ waits too, because a successor may have renewed the lease (etcd issue 15247).
 Source: etcd server/etcdserver/server.go (revokeExpiredLeases) and v3_server.go (LeaseRenew).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import chain

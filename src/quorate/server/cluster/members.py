@@ -6,8 +6,6 @@ applied (`membership.cluster`), because another change may be committed first.
 Source: etcd server/etcdserver/server.go (AddMember, RemoveMember, PromoteMember, publishV3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

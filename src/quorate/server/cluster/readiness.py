@@ -9,8 +9,6 @@ That never applies to a member that has not been ready before, because its store
 applied its committed log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.auth.store import AuthStore

@@ -3,8 +3,6 @@
 Source: etcd server/etcdserver/version/monitor.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate import errors

@@ -5,8 +5,6 @@ snapshot, its log grows without limit. Such a follower therefore ignores appends
 treats them as lost, and sends them again after a heartbeat. A leader's own backlog counts in `max_uncommitted_size`.
 """
 
-from __future__ import annotations
-
 from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import MSG_APP, Message
 

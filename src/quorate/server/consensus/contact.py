@@ -15,8 +15,6 @@ While streams require a leader, a follower that has no other reads therefore mak
 cut off if no response arrives within the request timeout. Time that it spends waiting for its own disk does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -7,8 +7,6 @@ A write waits until it fits, the defragmentation ends, NOSPACE is raised, its ca
 Delayed writes are charged to the budget for proposals, and leave half of it to the requests that can free space.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

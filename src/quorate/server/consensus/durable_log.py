@@ -4,8 +4,6 @@ While recent fsyncs have been fast, the loop waits for the next one, but for no 
 that ends in that time is called inline. Nothing is added to the WAL while an fsync runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -14,8 +14,6 @@ The old leader may be alive behind a firewall, and still renew leases. A success
 `Leasing.term_begun`). Upstream etcd does not, so no member forgets the leader if an upstream member could succeed it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -9,8 +9,6 @@ They are released all together, and the leader's own writes wait for that. So no
 client may have given up, and each member gets its turn.
 """
 
-from __future__ import annotations
-
 from quorate.raft.core import LEADER, Raft
 from quorate.raft.log import entries_size
 from quorate.raft.types import NONE, Message

@@ -8,8 +8,6 @@ iteration.
 Source: etcd's server/etcdserver/v3_server.go (LeaseRenew, LeaseTimeToLive, waitLeader) and server.go (PromoteMember).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

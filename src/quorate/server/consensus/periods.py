@@ -3,8 +3,6 @@
 Recording costs two stores per period, and nothing per request.
 """
 
-from __future__ import annotations
-
 from array import array
 from typing import Final
 

@@ -5,8 +5,6 @@ not stopping -> no overload -> authenticated user -> `delayed_writes` -> size li
 If no memory is left for proposals, a write displaces waiting ones of a connection that holds more, or is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

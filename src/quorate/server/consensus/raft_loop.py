@@ -57,8 +57,6 @@ The loop is in one state of each of these three groups. The member's phase (`sha
 Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

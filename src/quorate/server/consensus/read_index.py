@@ -10,8 +10,6 @@ requests is valid, because each was sent after all its reads had arrived.
 Source: etcd server/etcdserver/v3_server.go, linearizableReadLoop.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.gotext import format_duration

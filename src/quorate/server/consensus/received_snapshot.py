@@ -3,8 +3,6 @@
 They run in the storage thread or in time slices. `snapshots` orders them and switches to the new state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

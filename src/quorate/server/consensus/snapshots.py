@@ -23,8 +23,6 @@ keys are in the backend. Old files are purged every `purge_interval_ns`, or soon
 Source: etcd server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog), server/storage/storage.go (SaveSnap).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

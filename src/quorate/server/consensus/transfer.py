@@ -1,7 +1,5 @@
 """Leadership transfer, on request (MoveLeader) or before the leader shuts down."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate import errors

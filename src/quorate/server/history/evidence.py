@@ -14,8 +14,6 @@ as in a cluster that was migrated from upstream etcd, they take UNRECORDED, whic
     anything else                                              none      as in etcd
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

@@ -10,8 +10,6 @@ The transport calls `heard` with the sender's ID before it delivers messages, an
 A verdict on a peer is never stored. It ends when the peer reports another ID, for example after it was emptied.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

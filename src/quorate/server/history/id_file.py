@@ -4,8 +4,6 @@ It is beside the database, so that a restore which replaces only `snap` and `wal
 If it is missing, corrupt or another member's, the history ID is unknown.
 """
 
-from __future__ import annotations
-
 import zlib
 
 from quorate.interfaces import Disk

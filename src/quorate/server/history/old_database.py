@@ -4,8 +4,6 @@ The copy is complete before the WAL records the snapshot, because a restart woul
 existing copy is never replaced. If no copy can be made, that is logged and the snapshot is installed anyway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ Its first line is the kind of finding, and the rest is the explanation. It is in
 recovery removes it. Upstream etcd ignores it. A file with an unknown kind counts as no finding.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.start_error import StartError

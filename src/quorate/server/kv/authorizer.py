@@ -3,8 +3,6 @@
 These checks need no Raft entry. Entries are checked when they are applied, by `apply.state_machine`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate import errors

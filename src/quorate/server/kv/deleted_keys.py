@@ -1,7 +1,5 @@
 """Tracks the keys that a transaction's operations have deleted so far, for the checks before its execution."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 
 from quorate.mvcc.sorted_keys import SortedKeys

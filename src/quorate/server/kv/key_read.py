@@ -5,8 +5,6 @@
 For everything else the scanner returns None, and the caller uses the general path, which also reports all errors.
 """
 
-from __future__ import annotations
-
 from mypy_extensions import mypyc_attr
 
 from quorate.proto.rpc_pb2 import RangeRequest

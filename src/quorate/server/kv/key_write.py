@@ -9,8 +9,6 @@ Contract: only the canonical encoding of a valid request is accepted, so its byt
 For everything else the scanners return None, and the caller uses the general path, which also reports all errors.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

@@ -15,8 +15,6 @@ etcd's order, or None.
 Source: etcd's server/etcdserver/apply/apply_auth.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from quorate.auth.ranges import RangeSet

@@ -9,8 +9,6 @@ and the file is about to be replaced. The second check is waived, because etcd w
 Source: etcd server/storage/quota.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, TxnRequest

@@ -7,8 +7,6 @@ has the sort field, only those records are read at all.
 `mvcc.select` implements the filter and sort rules. `ranges` does the same job in one step, for short reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

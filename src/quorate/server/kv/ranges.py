@@ -6,8 +6,6 @@ handles requests that filter, sort or ask for keys only. Ranges that may be larg
 Source: etcd server/etcdserver/txn/txn.go, executeRange.
 """
 
-from __future__ import annotations
-
 from quorate.mvcc.select import Selection
 from quorate.mvcc.store import Store, WriteTxn
 from quorate.proto.rpc_pb2 import RangeRequest

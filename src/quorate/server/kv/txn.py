@@ -17,8 +17,6 @@ costs more than the compares of a short transaction.
 Source: etcd server/etcdserver/txn/txn.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.protowire import message_field, varint_field

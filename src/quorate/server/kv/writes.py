@@ -1,7 +1,5 @@
 """Writes that run in steps, so that a write to many keys does not block the loop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice

@@ -12,8 +12,6 @@ long transactions are truncated.
 Source: etcd's api/etcdserverpb/raft_internal_stringer.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Limits how often something costly is done, such as building a log line for a slow request."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import SECOND

@@ -10,8 +10,6 @@ the line is written: the fields are objects with a `__str__`.
 Source: etcd's server/etcdserver/txn/util.go, pkg/traceutil/trace.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError, Message

@@ -15,8 +15,6 @@ the next one. A member that does not respond is skipped. The check at startup is
 Source: etcd server/etcdserver/corrupt.go and server.go (monitorKVHash, monitorCompactHash).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

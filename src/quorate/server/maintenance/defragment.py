@@ -7,8 +7,6 @@ etcd's compactions never wait for watchers. So an operator's defragmentation end
 compactions finish before it copies. It does not wait for one that a long read, the backup agent or a view holds up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

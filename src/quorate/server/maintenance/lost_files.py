@@ -15,8 +15,6 @@ A leader has every committed entry. If it still sends heartbeats by then, it has
 Source: etcd's client/pkg/fileutil/purge.go, whose failure to list the directory stops the member.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from functools import partial

@@ -6,8 +6,6 @@ to their age are dropped. Old times are therefore less exact, but their error st
 member takes no samples while it may be out of date, and reports such periods as unknown.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from typing import Final
 

@@ -13,8 +13,6 @@ Each step reads, sorts or sends only a chunk, even with a negative limit, which 
 Source: etcd server/etcdserver/v3_server.go, rangeStream.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from functools import partial

@@ -5,8 +5,6 @@ before the read arrived, unless that is already certain. Each read sees one revi
 read is answered immediately, and a long one continues as a job (see `responses`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, cast

@@ -9,8 +9,6 @@ are charged to the budget `responses`, and wait in `shared.response_queue` while
 not charged. If a compaction cannot wait any longer for a range that is being sent, the rest is buffered too.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from functools import partial

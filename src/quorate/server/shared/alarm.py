@@ -7,8 +7,6 @@ types that the API does not define. Such an alarm is stored and listed like the 
 Source: etcd server/etcdserver/api/v3alarm.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.errors import LocalDamageError

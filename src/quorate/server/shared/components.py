@@ -1,7 +1,5 @@
 """`ServerComponents`: what a start produces, and what the constructors in `server` take their dependencies from."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from quorate.interfaces import Disk, Log, Loop

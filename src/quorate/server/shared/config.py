@@ -1,7 +1,5 @@
 """The server's settings. The command line fills them in; this module reads no files."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from posixpath import normpath
 from typing import Final

@@ -11,8 +11,6 @@ that are zero are omitted.
 Source: etcd's api/etcdserverpb/rpc.proto.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -19,8 +19,6 @@ have executed it.
 Source: etcd's api/etcdserverpb/raft_internal.proto, pkg/idutil/id.go, server/etcdserver/apply_v2.go.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.descriptor import FieldDescriptor

@@ -4,8 +4,6 @@ Both become fields of a response, and a long list is charged to the budget `resp
 the leases or keys that exist at its first step, which is repeated if the list must wait (see `response_queue`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from heapq import merge

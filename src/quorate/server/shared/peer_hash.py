@@ -7,8 +7,6 @@
 Source: etcd server/etcdserver/corrupt.go (HashKVHandler, HashByRev).
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads a run of Raft entries without applying it."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from quorate.errors import CorruptError

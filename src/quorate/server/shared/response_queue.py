@@ -13,8 +13,6 @@ That wait can be long, so under a memory limit small responses get a spare part 
 leave that part free instead: one that fits would then wait, cancel others, or starve.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

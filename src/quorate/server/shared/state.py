@@ -4,8 +4,6 @@ A member goes through the phases of `TRANSITIONS`. A fault of its data can begin
 phase while it lasts. `api.served_calls` says what a member serves in each state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ The numbers of committed, applied and pending proposals are read from the server
 of fsyncs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.histogram import APPLY_SECONDS, DISK_SECONDS, Histogram

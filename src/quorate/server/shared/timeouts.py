@@ -3,8 +3,6 @@
 Source: etcd's server/etcdserver/server.go (parseProposeCtxErr) and cluster_util.go (isConnectedToQuorumSince).
 """
 
-from __future__ import annotations
-
 from quorate.errors import TIMEOUT, TIMEOUT_DUE_TO_CONNECTION_LOST, TIMEOUT_DUE_TO_LEADER_FAIL, RpcError
 from quorate.server.shared.transport import Transport
 

@@ -2,8 +2,6 @@
 
 # ruff: noqa: ARG002 (the base class has no peers and ignores its arguments)
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mypy_extensions import mypyc_attr

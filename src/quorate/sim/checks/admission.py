@@ -10,8 +10,6 @@ write fails, so only a write that has succeeded counts as admitted.
 After the faults, all flooding clients send a burst to one member. Every write must succeed, in the order of its burst.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Final checks: every member's state equals the model's, and every data directory can be opened again."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from quorate.base.units import SECOND

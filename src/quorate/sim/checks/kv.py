@@ -12,8 +12,6 @@ Operations with an unknown outcome need no search either, because the log shows 
 appear in the log at most once.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 

@@ -7,8 +7,6 @@ after the client has sent the request, so the member's own deadline is later.
 The lists that LeaseLeases and LeaseTimeToLive return are checked here too.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import pairwise
 

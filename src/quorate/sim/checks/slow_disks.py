@@ -10,8 +10,6 @@ The faults before it make fsyncs slow, pause disks, and cut off a leader whose f
 intervals while a client renews a lease there.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import SECOND

@@ -7,8 +7,6 @@ everything. A resumed watch starts after the last header and is checked as a wat
 previous value may be missing only if it had been compacted.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from quorate.proto.kv_pb2 import Event, KeyValue

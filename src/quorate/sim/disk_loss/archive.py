@@ -1,7 +1,5 @@
 """A simulated --backup-url. It holds one database, which the production `snapshot restore` turns into a member."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Copies and damages the files of a member. All changes are durable, and count as no disk operation."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -7,8 +7,6 @@ Without --auto-membership, an emptied member votes under its old ID, so one hist
 cannot always detect that. Forks are therefore counted there, and are violations only with the setting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A member's process on a machine whose disk can be replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The settings that a seed of the disk-loss scenario determines before the run."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

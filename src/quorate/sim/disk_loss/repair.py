@@ -5,8 +5,6 @@ the voters that have kept their disks are no quorum  `quorate recover` or --forc
 no voter has kept its disk                           allow the restore, or empty all directories at once
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import SECOND

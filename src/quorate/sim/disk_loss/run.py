@@ -1,7 +1,5 @@
 """One seed of the disk-loss scenario: inject faults under a light write load, then heal everything and check."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The state that the machines of a disk-loss run share."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ serves, from a random time on or never. Unless the seed is calm, crashes, pauses
 other. Twins share their IDs but not their logs, so `Twin` replaces the checks of the ledger.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from typing import Final

@@ -11,8 +11,6 @@ From then on, lost writes and forked logs are counted instead of failing the run
 count as reverted, so that a second volume is bad.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import combinations
 from typing import Final

@@ -1,7 +1,5 @@
 """The applications of the search for harm. They record each attempt's time and error, but not its data."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a seed of the search for harm draws: the machines, the data, the clients and an event."""
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass

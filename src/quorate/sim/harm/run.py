@@ -1,7 +1,5 @@
 """One run of the search for harm: store the data, restart with the settings to test, and run the clients."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Final
 

@@ -11,8 +11,6 @@ It is also repeated for NOSPACE, because the layout of free pages decides when a
 docs/develop/testing.md lists the intended exceptions. `_is_intended` has those that a seed can reach.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Simulated maintenance clients: Defragment, HashKV, Snapshot, Alarm and Status."""
 
-from __future__ import annotations
-
 import hashlib
 
 from quorate.base.units import MILLISECOND, SECOND

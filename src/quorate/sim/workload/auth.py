@@ -3,8 +3,6 @@
 Changes are random, but most of them restore the standard setup, so most of the other clients' requests stay permitted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import Message

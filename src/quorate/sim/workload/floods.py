@@ -1,7 +1,5 @@
 """Simulated clients that send many writes at once on one connection, so that the writes wait for admission."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.base.units import MILLISECOND

@@ -1,7 +1,5 @@
 """Simulated clients of the key space: puts, ranges, deletions, transactions and compactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """Simulated lease holders: they grant, attach keys, renew and list, and then revoke or abandon the lease."""
 
-from __future__ import annotations
-
 from google.protobuf.message import Message
 
 from quorate.base.units import MILLISECOND, SECOND

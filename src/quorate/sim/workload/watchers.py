@@ -1,7 +1,5 @@
 """Simulated watch clients. They start at past, current or future revisions, may read slowly, and resume watches."""
 
-from __future__ import annotations
-
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import (
     WatchCancelRequest,

@@ -19,8 +19,6 @@ and its snapshots must stay restorable. Defragmentation removes them.
 Source: bbolt tx_check.go. The checks of element data are Quorate's own (every known writer packs it without gaps).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorate.base.gotext import format_list

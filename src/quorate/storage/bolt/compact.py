@@ -12,8 +12,6 @@ written bottom-up as they fill, so memory use is limited to a few megabytes plus
 The copy lacks whatever is committed after the pinned state. The caller must transfer those changes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.interfaces import LOCK_FLOCK, Disk, File

@@ -9,8 +9,6 @@ The pairs of a few leaf pages are copied out of the map together, and share one 
 so it must be used up before the next commit finishes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from mypy_extensions import mypyc_attr

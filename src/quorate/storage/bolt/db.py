@@ -20,8 +20,6 @@ every page. A freelist left by an older writer is compared with the reachable pa
 This module never repairs a file; it raises CorruptError.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

@@ -15,8 +15,6 @@ releaseRange). For this, `born` records which transaction allocated a page while
 is made once per transaction. Pages left in `waiting` cost no time until the readers close.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -38,8 +38,6 @@ bbolt pages have no checksums. A flipped bit in a key or value goes undetected u
 detects flipped bits in headers, element tables and page references.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -4,8 +4,6 @@ Every branch and leaf page is visited, because only the page itself records its 
 Headers, page references and bucket headers are checked on the way (CorruptError). Keys are not; see `check`.
 """
 
-from __future__ import annotations
-
 from quorate.storage.bolt.freelist import FREE, USED, all_free
 from quorate.storage.bolt.page import (
     BUCKET_FLAG,

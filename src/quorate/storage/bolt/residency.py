@@ -3,8 +3,6 @@
 A thread that touches such a page of the mapping waits for the disk while it holds the GIL, which stops the event loop.
 """
 
-from __future__ import annotations
-
 import mmap
 from typing import Final
 

@@ -8,8 +8,6 @@ time into two lists. Both read only the pages they need, so corruption elsewhere
 `check`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final

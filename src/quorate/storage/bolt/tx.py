@@ -9,8 +9,6 @@ A write transaction ends with `prepare` or `rollback`. After `prepare`, the next
 finished the commit. Until then, all reads see the old state.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Generator, Iterator
 from typing import Final

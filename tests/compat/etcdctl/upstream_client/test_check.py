@@ -1,7 +1,5 @@
 """`etcdctl check` has the same output on Quorate and on upstream etcd, apart from what depends on speed."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import ThreadPoolExecutor
 

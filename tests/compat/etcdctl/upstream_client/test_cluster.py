@@ -1,7 +1,5 @@
 """Upstream's etcdctl prints the same for Quorate and etcd: leases, locks, members, maintenance and make-mirror."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Upstream's etcdctl prints the same for Quorate and etcd: put, get, del, txn, watch and compaction."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

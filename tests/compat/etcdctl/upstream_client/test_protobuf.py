@@ -1,7 +1,5 @@
 """Quorate and upstream etcd send equal protobuf responses, as printed by upstream's `etcdctl -w protobuf`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """Checks that the cluster heals without an operator, and that a restore of its archive equals it."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

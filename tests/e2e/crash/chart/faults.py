@@ -4,8 +4,6 @@ A fault is a generator that gets a running pod. The fault begins before its `yie
 fault repairs the cluster: it only starts the processes that it has stopped, as Kubernetes would.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

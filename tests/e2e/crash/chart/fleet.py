@@ -1,7 +1,5 @@
 """Three pods, and the clients that write to them."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

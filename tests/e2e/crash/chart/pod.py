@@ -1,7 +1,5 @@
 """A member process with the variables that Helm renders from the chart. Only addresses and paths are replaced."""
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Applies random transactions to a database and to a model of it."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

@@ -7,8 +7,6 @@ bbolt pages have no checksums, so the tests allow undetectable corruption to cha
 - the current meta page, in which case the previous state is used.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import struct

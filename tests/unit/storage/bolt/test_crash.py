@@ -3,8 +3,6 @@
 Any 512-byte sector that was not fsynced may be lost. The write of the meta page is also interrupted at every byte.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

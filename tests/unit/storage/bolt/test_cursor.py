@@ -3,8 +3,6 @@
 The results must match a reference model, and the results of decoding whole pages.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

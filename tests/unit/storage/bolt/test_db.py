@@ -3,8 +3,6 @@
 They cover size limits, API misuse, the order of writes in a commit, page allocation, and streaming or copying a file.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

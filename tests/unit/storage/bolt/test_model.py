@@ -3,8 +3,6 @@
 They also check the file's consistency, long-running read transactions, and the content after reopening.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """The page formats, tested with bytes from real files and with constructed files that bbolt accepts."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """Selects and configures the discovery service from the --discovery* settings."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from quorate.cli.etcd.values import SettingError, Values

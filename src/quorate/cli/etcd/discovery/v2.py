@@ -9,8 +9,6 @@ from 2 to 256 seconds.
 Source: etcd 3.5's server/etcdserver/api/v2discovery/discovery.go and client/v2/keys.go.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

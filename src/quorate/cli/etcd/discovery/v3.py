@@ -9,8 +9,6 @@ unreachable, requests are retried with a backoff from 2 to 256 seconds.
 Source: etcd's server/etcdserver/api/v3discovery/discovery.go.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import time

@@ -1,7 +1,5 @@
 """The flags of `etcd gateway start` and `etcd grpc-proxy start`. The help texts are etcd's."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import UINT, UINT32, number, seconds, strings, switch, text
 from quorate.cli.framework.program import Context, Program

@@ -1,7 +1,5 @@
 """`etcd gateway start`: the TCP proxy as a command. Source: etcd's server/etcdmain/gateway.go."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from urllib.parse import urlsplit

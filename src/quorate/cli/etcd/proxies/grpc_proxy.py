@@ -1,7 +1,5 @@
 """`etcd grpc-proxy start`: the gRPC proxy as a command. Source: etcd's server/etcdmain/grpc_proxy.go (3.6)."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from socket import socket

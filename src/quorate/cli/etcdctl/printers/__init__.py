@@ -4,8 +4,6 @@ A command passes the kind of the response ("get", "member-list", ...) and the re
 kind, the command exits with status 4. As in upstream, the request has already taken effect by then.
 """
 
-from __future__ import annotations
-
 import sys
 
 from quorate._typing import Any

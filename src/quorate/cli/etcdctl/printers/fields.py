@@ -1,7 +1,5 @@
 """The fields format: one `"Name" : value` per line (etcd: etcdctl/ctlv3/command/printer_fields.go)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

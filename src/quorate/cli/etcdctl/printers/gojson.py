@@ -3,8 +3,6 @@
 Keys are the protobuf field names. Zero values are omitted, bytes are base64, and enums and 64-bit integers are numbers.
 """
 
-from __future__ import annotations
-
 from binascii import b2a_base64
 
 from quorate._typing import Any, Callable, SimpleNamespace

@@ -1,7 +1,5 @@
 """The protobuf format: the serialized response."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.cli.etcdctl.printers import Printer, write

@@ -1,7 +1,5 @@
 """The simple format (etcd: etcdctl/ctlv3/command/printer_simple.go)."""
 
-from __future__ import annotations
-
 import sys
 
 from quorate._typing import Any, Callable

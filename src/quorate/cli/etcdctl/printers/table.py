@@ -1,7 +1,5 @@
 """The table format, and the rows of the tabular responses, which the simple format also uses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`get -w yaml`: values in readable form, and Kubernetes objects as `kubectl get -o yaml` shows them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.cli.etcdctl.printers import Printer, write

@@ -6,8 +6,6 @@ Exit codes: 0 success; 1 invalid usage, or the server rejected the request; 2 no
 command; 4 `cluster-health` got no member list, or the command needs the v2 store; 5 the cluster is not healthy.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Sequence

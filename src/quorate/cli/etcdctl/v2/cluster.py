@@ -3,8 +3,6 @@
 The v2 API answers even if the member has no leader, so the member list is read with a serializable request.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The commands and flags of etcdctl v2, with upstream's help texts, and the v3 equivalents of the store commands."""
 
-from __future__ import annotations
-
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import seconds, switch, text
 

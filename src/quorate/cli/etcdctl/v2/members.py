@@ -1,7 +1,5 @@
 """The v2 commands `cluster-health` and `member list`, `add`, `remove` and `update`."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import signal

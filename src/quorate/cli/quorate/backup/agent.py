@@ -1,7 +1,5 @@
 """`quorate backup run`: the agent in the foreground, with its log on stderr."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from functools import partial

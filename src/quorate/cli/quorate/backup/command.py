@@ -1,7 +1,5 @@
 """The subcommands of `quorate backup`."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """The output of `quorate backup list`, `verify` and `prune`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The output of `quorate import`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Final

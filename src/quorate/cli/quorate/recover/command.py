@@ -1,7 +1,5 @@
 """Runs `quorate recover`: inspect the survivors, show the plan, ask, and recover."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

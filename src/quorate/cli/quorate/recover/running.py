@@ -9,8 +9,6 @@ adds its own timeout. Peer URLs are compared without resolving names. Reports, d
 no member.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import NamedTuple

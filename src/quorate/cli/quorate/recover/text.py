@@ -1,7 +1,5 @@
 """The output of `quorate recover`. Names, URLs and paths come from files, so they are cleaned and shell-quoted."""
 
-from __future__ import annotations
-
 import textwrap
 
 from quorate.base.shell import shell_word

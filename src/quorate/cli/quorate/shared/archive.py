@@ -1,7 +1,5 @@
 """What `backup`, `restore` and `undo` share: their arguments and flags, their errors, and progress on stderr."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Reads the file of `import` and `undo --import`."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from typing import Final

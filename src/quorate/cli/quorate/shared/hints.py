@@ -1,7 +1,5 @@
 """Keys, counts and commands as text that is safe to print, and to paste into a shell."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Lets a stop signal cancel a command's asyncio task, so that the command can report how far it got."""
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate.cli.framework.process import STOP_SIGNALS

@@ -1,7 +1,5 @@
 """JSON field names are snake_case. Four commands were released with camelCase names, and print both."""
 
-from __future__ import annotations
-
 import re
 
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")

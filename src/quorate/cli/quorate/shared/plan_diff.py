@@ -1,7 +1,5 @@
 """The values that --diff of `undo` and `import` shows. The lines are safe to print, and to keep in a job's log."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """The output that `undo` and `import` share: lists of keys and the result, as text and as JSON."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass
 from typing import Final

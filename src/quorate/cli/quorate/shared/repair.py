@@ -1,7 +1,5 @@
 """What `maintain` and `member` share: a session whose errors and stop signals become ExitError."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable

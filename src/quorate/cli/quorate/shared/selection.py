@@ -4,8 +4,6 @@ Keys are named as `KEY`, `KEY --prefix`, `--prefix=KEY`, `--prefix KEY` or `--al
 error, because it is what an unset shell variable leaves behind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Opens the snapshot file that --from of `undo` and `export` names."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The first frame is drawn before the client modules are imported, because that import dominates the start-up time.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

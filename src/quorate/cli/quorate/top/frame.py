@@ -1,7 +1,5 @@
 """Lay out the screen of `quorate top`: turn recorded samples into lines that fit a terminal of any size."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

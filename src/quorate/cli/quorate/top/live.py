@@ -1,7 +1,5 @@
 """The event loop of `quorate top`: redraw on new samples, key presses, signals and terminal resizes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ A line is a list of spans, each a text and a style. Text from the cluster is unt
 as dots. Wide characters take two cells.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import termios

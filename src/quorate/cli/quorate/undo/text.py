@@ -1,7 +1,5 @@
 """The output of `quorate undo`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.cli.framework.terminal import clean

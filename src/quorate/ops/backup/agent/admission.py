@@ -26,8 +26,6 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
 Once the operator has chosen a side of a split history, only that side counts, without its refusals, and 9 is skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -8,8 +8,6 @@ If the store turns out to be another one (see `anchor`), the writer keeps its ch
 agent also applies to the store that is there. Only if it is admitted does a new writer replace the old one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

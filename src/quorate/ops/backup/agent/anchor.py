@@ -9,8 +9,6 @@ listing, and if an object is missing. For a bucket, each check is a request, so 
 seconds. It may also serve a new head late, so the previous anchor counts until the new one has been read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import IO, Final

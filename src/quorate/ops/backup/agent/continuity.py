@@ -12,8 +12,6 @@ again with an empty disk, often has the old one. Three more things must hold:
 A copy of the cluster passes all of these. `admission` keeps it out by its address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import aclosing

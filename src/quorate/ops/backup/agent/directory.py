@@ -5,8 +5,6 @@ in place of the archive. So the agent then creates it only if the member has nev
 member's directory remembers that for each path, with or without the flag.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from contextlib import suppress

@@ -9,8 +9,6 @@ response has exceeded that does it ask for fragments or, if many keys were delet
 until it has caught up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass

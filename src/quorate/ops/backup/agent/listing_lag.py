@@ -1,7 +1,5 @@
 """Some buckets list or serve a new object only after seconds. Such an object must not count as lost."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -11,8 +11,6 @@ A difference does not show which side is right. It is recorded as a `Disagreemen
 acknowledges it, and which keeps the older side from expiring.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Polls what a watch does not report: leases, users and roles, the compact revision, and the members' addresses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

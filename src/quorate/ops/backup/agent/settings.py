@@ -1,7 +1,5 @@
 """The settings of an agent, and its intervals."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import dataclass, field
 from typing import Final

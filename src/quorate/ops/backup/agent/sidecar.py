@@ -5,8 +5,6 @@ A newline means that the member has stopped serving clients, and waits until the
 closes, the member has exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Keeps any failure from causing snapshot uploads in a loop."""
 
-from __future__ import annotations
-
 from typing import Final
 
 PAUSE_MAX_S: Final = 300

@@ -4,8 +4,6 @@ The protocol does not say which revision a snapshot has, and its name needs that
 temporary file, where its last revision is looked up.
 """
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import closing
 from typing import IO, Final

@@ -5,8 +5,6 @@ because the leader cannot reach the store. Agents compare no clocks: each measur
 the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Final

@@ -13,8 +13,6 @@ events change the state as `_NEXT` says, and an event that it does not list is a
     RECOGNIZED  such a writer starts earlier, because that store is the archive (see `may_replace`)
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple

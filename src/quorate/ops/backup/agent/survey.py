@@ -1,7 +1,5 @@
 """What a writer must report although other processes have recorded it. This takes a few short listings."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

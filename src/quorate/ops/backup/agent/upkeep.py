@@ -1,7 +1,5 @@
 """Decides when a writer needs a full snapshot or a test restore, and runs them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

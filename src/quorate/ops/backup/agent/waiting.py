@@ -1,7 +1,5 @@
 """How the agent's loops wait, and how they report what does not return."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 `head` always describes what is durable in the store; it is written after the objects that it names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

@@ -13,8 +13,6 @@ A link by name rests on 32 bits of one revision's hash, and a restore does not c
 each other. So it can mix a copy with its original if the segments in which they differ are lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

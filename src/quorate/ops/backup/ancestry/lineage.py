@@ -15,8 +15,6 @@ same history ID, no higher Raft term and only objects below the original's. The 
 the higher one. With a wrong clock, two lineages of one cluster can look like a mixture.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Two copies of one cluster can continue the same writer, so that both descend from its snapshot. Their changes differ.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple

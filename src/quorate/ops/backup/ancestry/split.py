@@ -4,8 +4,6 @@ An agent that notices a split records the two writers (see `agent.rivals`). The 
 where it began, and so which writers belong to which side. What both sides began from belongs to both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from quorate.ops.backup.ancestry.lineage import Lineage

@@ -1,7 +1,5 @@
 """Writes a plan, after a check that the cluster is still the one that it was made for."""
 
-from __future__ import annotations
-
 from quorate.client.aio import Client
 from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.undo.plan import Plan

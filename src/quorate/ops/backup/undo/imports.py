@@ -3,8 +3,6 @@
 Both read only the file's keys, unless the import deletes the keys under a prefix that the file lacks.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.client.aio import Client

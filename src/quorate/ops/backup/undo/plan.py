@@ -7,8 +7,6 @@ A key that a lease has taken since may be a running client's lock. Deleting it w
 resetting it would hand the lock to its former holder. So it is left as it is too, unless it was permanent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Final

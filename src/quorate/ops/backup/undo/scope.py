@@ -4,8 +4,6 @@ Kubernetes stores a namespace's objects at ROOT/RESOURCE/NAMESPACE/NAME. Custom 
 level: ROOT/GROUP/RESOURCE/NAMESPACE/NAME, where GROUP contains a dot or is "services". Names contain no slash.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

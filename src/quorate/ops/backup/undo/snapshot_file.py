@@ -1,7 +1,5 @@
 """Reads keys from a snapshot file, or from a stopped member's database, without changing it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from typing import IO

@@ -1,7 +1,5 @@
 """A merge sort in a temporary file, so that memory does not grow with the number of keys."""
 
-from __future__ import annotations
-
 import heapq
 import marshal
 from collections.abc import Iterator

@@ -4,8 +4,6 @@
 read, because the cluster may have other data at the same revision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field

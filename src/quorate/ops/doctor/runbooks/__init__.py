@@ -8,8 +8,6 @@ then the runbooks in `consensus`, `data`, `performance`, `clients` and `security
 change, run tools/gen_monitoring_doc.py.
 """
 
-from __future__ import annotations
-
 from quorate.ops.doctor.runbooks import clients, consensus, data, performance, security
 from quorate.ops.doctor.runbooks.model import Runbook
 

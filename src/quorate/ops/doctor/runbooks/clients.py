@@ -1,7 +1,5 @@
 """The runbooks for clients that harm a cluster."""
 
-from __future__ import annotations
-
 from quorate.ops.doctor import thresholds as limit
 from quorate.ops.doctor.runbooks.model import Runbook, runbook
 

@@ -1,7 +1,5 @@
 """Runbooks for quorum, leadership, membership and versions."""
 
-from __future__ import annotations
-
 from quorate.ops.doctor import thresholds as limit
 from quorate.ops.doctor.runbooks.model import runbook
 from quorate.ops.doctor.runbooks.procedures import (

@@ -5,8 +5,6 @@ a shell command of that step. After a command that ends with a backslash, the ne
 line that starts with "> ", which keeps its indentation. Any other line continues the step's text. Backticks mark code.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 CONVENTIONS = (

@@ -1,7 +1,5 @@
 """Runbooks for disk and network latency, overload and clock skew."""
 
-from __future__ import annotations
-
 from quorate.ops.doctor import thresholds as limit
 from quorate.ops.doctor.runbooks.model import runbook
 

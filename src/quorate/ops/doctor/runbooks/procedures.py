@@ -4,8 +4,6 @@
 runs the commands from there. A title in double quotes refers to another procedure, and becomes a link in the manual.
 """
 
-from __future__ import annotations
-
 from quorate.ops.doctor.runbooks.model import Procedure, parse_steps
 
 # deploy/ is not installed, so `--explain` prints this substitute for deploy/systemd/operator.sh before the procedures.

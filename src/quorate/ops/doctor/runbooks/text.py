@@ -1,7 +1,5 @@
 """Format a runbook as plain text or as JSON."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ index and a term identify an entry (Raft's log matching), and every request has 
 shows a common origin, and two different requests at one position show different histories.
 """
 
-from __future__ import annotations
-
 import zlib
 from contextlib import closing, suppress
 from dataclasses import dataclass

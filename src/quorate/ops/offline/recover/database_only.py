@@ -4,8 +4,6 @@ Not every key comes from a Raft entry: `etcdctl migrate` writes to the database 
 copied in from another cluster. The database is damaged, so whatever can be read of it counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

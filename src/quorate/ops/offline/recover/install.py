@@ -16,8 +16,6 @@ the old ones. Another run then finds the new database, and completes the recover
 `replay_in_place` replaces only `db`, and leaves the WAL and the membership as they are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Chooses the intact survivor with the most complete Raft log, and decides whether acknowledged writes may be lost."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import permutations
 from typing import Final

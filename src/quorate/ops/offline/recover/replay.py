@@ -4,8 +4,6 @@ A recovery also applies the entries after the commit index: the leader may have 
 telling this member. The directory must be a scratch copy, because it cannot rejoin its cluster after that.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

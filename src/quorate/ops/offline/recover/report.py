@@ -3,8 +3,6 @@
 IDs are hexadecimal strings, because many JSON tools round large numbers. Unknown fields are ignored.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final, TypeVar
 

@@ -8,8 +8,6 @@ The rebuilt WAL may lack entries and votes that other members rely on. It must n
 written only to the scratch directory of a recovery.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Reads the position and the membership of a stopped member from its files, without changing them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
