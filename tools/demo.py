@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from quorate.client import BlockingClient, EtcdError
 from quorate.testing.ports import free_port
@@ -27,8 +26,6 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 # The installed commands are not used, because `make run` replaces them when it has compiled the package.
 QUORATE = [sys.executable, "-m", "quorate"]
 PROGRAMS = {"quorate": QUORATE, "etcd": [*QUORATE, "server"], "etcdctl": [*QUORATE, "ctl"]}
-
-Found = TypeVar("Found")
 
 
 class DemoError(Exception):
@@ -106,7 +103,7 @@ class Cluster:
     def leader(self) -> str:
         return self.wait("a leader", lambda: [name for name in self.members if self.role(name) == "leader"])[0]
 
-    def wait(self, what: str, find: Callable[[], Found]) -> Found:
+    def wait[Found](self, what: str, find: Callable[[], Found]) -> Found:
         """Return the first result of `find` that is true. Fail at once if a member exits."""
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:

@@ -7,7 +7,7 @@ nanoseconds.
 
 import errno
 from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
@@ -15,16 +15,13 @@ from quorate.errors import RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
 from quorate.sched.supervisor import Supervisor
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 """The values of `OSError.errno` for a volume that is full."""
 
 Callback = Callable[[RpcError | None], None]
 """Receives the outcome of an operation that has no response: None on success, otherwise the error."""
 
-Done = Callable[[T | None, BaseException | None], None]
+type Done[T] = Callable[[T | None, BaseException | None], None]
 """Receives the outcome of a job in a thread: its result and None, or None and its error."""
 
 
@@ -61,7 +58,7 @@ class Completion:
                 raise
             self.on_exception(error)
 
-    def guarded(self, callback: Callable[P, None]) -> Callable[P, None]:
+    def guarded[**P](self, callback: Callable[P, None]) -> Callable[P, None]:
         """Wrap a callback of this request so that its non-fatal exceptions go to `on_exception`."""
 
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
@@ -163,18 +160,18 @@ class Loop:
         """Call once after the delay."""
         raise NotImplementedError
 
-    def work(self, job: Callable[[], T], done: Done[T]) -> None:
+    def work[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a blocking job in the storage thread, jobs strictly in order, and call `done(result, error)` on the loop.
 
         The job gets immutable data only; it must not touch state that the loop owns.
         """
         raise NotImplementedError
 
-    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
+    def sync[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for an fsync that clients wait for. In the WAL thread, if any, it waits only for fsyncs."""
         self.work(job, done)
 
-    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
+    def sync_within[T](self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         """Like `sync`, but block for up to `wait_ns`, and return whether the job has ended. No `sync` may be pending.
 
         If it has ended, its error is raised here and `done` is not called. A loop without threads runs the job itself.
@@ -183,15 +180,15 @@ class Loop:
         job()
         return True
 
-    def compute(self, job: Callable[[], T], done: Done[T]) -> None:
+    def compute[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for a long computation. With threads, it runs beside disk work and other computations."""
         self.work(job, done)
 
-    def read(self, job: Callable[[], T], done: Done[T]) -> None:
+    def read[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for bulk reads of the database. In the reader thread, if any, they do not wait for commits."""
         self.work(job, done)
 
-    def read_for_apply(self, job: Callable[[], T], done: Done[T]) -> None:
+    def read_for_apply[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `read`, for a job that writes wait for. It does not queue behind the jobs of `read`."""
         self.read(job, done)
 

@@ -7,15 +7,12 @@ import signal
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 PAUSE_S = 0.05
 ASYNC_PAUSE_S = 0.01
 
-Found = TypeVar("Found")
 
-
-def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "timed out") -> Found:
+def until[Found](condition: Callable[[], Found], limit_s: float = 30, why: object = "timed out") -> Found:
     """Poll a condition until its result is truthy, and return that result.
 
     On a timeout, fail with the message `why`. If `why` is a function, it is called to get the message.
@@ -27,7 +24,7 @@ def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "ti
     return found
 
 
-async def async_until(
+async def async_until[Found](
     condition: Callable[[], Found | Awaitable[Found]], limit_s: float = 30, why: object = "timed out"
 ) -> Found:
     """Like `until`, but let the event loop run meanwhile. The condition may return an awaitable."""

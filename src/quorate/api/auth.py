@@ -15,7 +15,7 @@ Source: etcd's server/etcdserver/api/v3rpc/auth.go and server/etcdserver/v3_serv
 
 import base64
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -32,8 +32,6 @@ from quorate.server.shared import entry as kinds
 from quorate.server.shared.state import DIVERGED, FILES_GONE, SERVING
 from quorate.wire.rpc import Router, ServerCall
 
-M = TypeVar("M", bound=Message)
-
 _CALLER: Final = "etcdserver/v3_server.go"
 _TRIES: Final = 16
 """The maximum number of password checks for one login while users or roles keep changing, but its hash does not."""
@@ -48,7 +46,7 @@ class AuthService:
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.Auth/"
 
-        def change(name: str, message: type[M], kind: int) -> None:
+        def change[M: Message](name: str, message: type[M], kind: int) -> None:
             """Add a method whose request goes into the Raft log unchanged."""
             submit = self._server.proposer.submit_auth
             add_raw(

@@ -23,7 +23,7 @@ Source: etcd's server/etcdserver/api/v3rpc/interceptor.go.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -40,8 +40,6 @@ from quorate.sched.thresholds import thresholds
 from quorate.server.core import Server
 from quorate.server.shared.state import NO_QUORUM, SERVING
 from quorate.wire.rpc import Router, ServerCall
-
-M = TypeVar("M", bound=Message)
 
 # What a learner serves.
 LEARNER_NEVER: Final = 0
@@ -152,7 +150,7 @@ def _count_first(counts: dict[bytes, int], version: bytes) -> bool:
     return True
 
 
-class UnaryMethod(Generic[M]):
+class UnaryMethod[M: Message]:
     """A unary method as the router calls it: checks, parses, and calls `serve(call, request, raw)`.
 
     With `logged`, the bytes may go into the Raft log, so they are made canonical by serializing the parsed request
@@ -221,7 +219,7 @@ class UnaryMethod(Generic[M]):
         self.serve(call, request, raw)
 
 
-def add_unary(
+def add_unary[M: Message](
     router: Router,
     guard: Guard,
     path: str,
@@ -235,7 +233,7 @@ def add_unary(
     add_raw(router, guard, path, message, lambda call, request, _raw: serve(call, request), learner, need=need)
 
 
-def add_raw(
+def add_raw[M: Message](
     router: Router,
     guard: Guard,
     path: str,
@@ -283,7 +281,7 @@ def add_bidi_stream(router: Router, guard: Guard, path: str, serve: Callable[[Se
     router.stream(path, "bidi_stream", StreamMethod(guard, serve, LEARNER_NEVER, need).handle)
 
 
-def add_server_stream(
+def add_server_stream[M: Message](
     router: Router,
     guard: Guard,
     path: str,

@@ -18,7 +18,7 @@ client for these services. Cancellation and deadline errors keep their codes.
 
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -37,8 +37,6 @@ from quorate.server.core import Server
 from quorate.server.kv.quota import LEASE_COST
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import CallJob, ServerCall
-
-M = TypeVar("M", bound=Message)
 
 _SESSION_TTL_S: Final = 60
 _QUEUED_MAX: Final = 4  # watch responses that a procedure has not consumed
@@ -59,7 +57,7 @@ class Step:
         """Handle a canceled call: resume the task soon if the step might otherwise never finish."""
 
 
-Procedure = Generator[Step, None, None]
+Procedure = Generator[Step]
 
 
 class Task:
@@ -167,7 +165,7 @@ class Detached(OnBehalf):
         self._then()
 
 
-class Ask(Step, Generic[M]):
+class Ask[M: Message](Step):
     """A step that makes a request by calling `begin`. On success, `done` is True and `response` is set."""
 
     def __init__(self, message: type[M], begin: Callable[[Completion], None], as_root: bool = False) -> None:

@@ -2,14 +2,12 @@
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from quorate.errors import RpcError
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
 from quorate.wire.rpc import ServerCall
-
-T = TypeVar("T")
 
 JOB_BYTES: Final = 4096  # the objects of a waiting call with a short request; jobs are charged in multiples of this
 
@@ -37,7 +35,7 @@ class PasswordJob:
         self.then = then
 
 
-class _Line(Generic[T]):
+class _Line[T]:
     """An ordered set from which an item can also be drawn at random."""
 
     def __init__(self) -> None:

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.base.urls import parse_url
 from quorate.membership.member import Member, member_from_fields, member_json
@@ -22,7 +22,6 @@ MAY_YIELD: Final = "may-yield"
 UNDECIDED: Final = "undecided"  # it does not yield now, but no twin can rely on that
 
 URLS_MAX: Final = 64
-_Record = TypeVar("_Record")
 
 
 @dataclass
@@ -86,7 +85,7 @@ def encode(record: object) -> bytes:
     return json.dumps(vars(record), default=lambda member: json.loads(member_json(member))).encode()
 
 
-def decode(kind: type[_Record], data: bytes) -> _Record:
+def decode[Record](kind: type[Record], data: bytes) -> Record:
     """Decode what `encode` wrote. Unknown fields are ignored, so that a release can add some. Raises ValueError."""
     record = kind()
     try:

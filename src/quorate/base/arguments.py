@@ -17,12 +17,10 @@ from operator import index
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
-Checked = TypeVar("Checked", bound=Callable[..., Any])
-
 _WORDS: Final = {NoneType: "None", float: "a number", int: "an integer", bool: "True, False", Callable: "a function"}
 
 
-def checked(target: Checked) -> Checked:
+def checked[Checked: Callable[..., Any]](target: Checked) -> Checked:
     """Make a function, or each public method of a class, raise TypeError or ValueError for an invalid argument."""
     if isinstance(target, type):
         for name, method in list(vars(target).items()):

@@ -8,9 +8,7 @@ Every constant and every tie-break below affects the result. `tests/compat/auth/
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 # These are part of the result, not tuning parameters.
 STABLE_MAX: Final = 12  # a span of at most this length is sorted by insertion, which is stable
@@ -19,14 +17,14 @@ _REPAIRS: Final = 5
 _MASK64: Final = (1 << 64) - 1
 
 
-def go_sorted(items: Iterable[T], less: Callable[[T, T], bool]) -> list[T]:
+def go_sorted[T](items: Iterable[T], less: Callable[[T, T], bool]) -> list[T]:
     """Return the items in ascending order, with equal items arranged as by Go's `sort.Sort`."""
     result = list(items)
     _Sorter(result, less).sort(0, len(result), len(result).bit_length())
     return result
 
 
-class _Sorter(Generic[T]):
+class _Sorter[T]:
     """Sorts a list in place. Methods take positions, and a span is the half-open range from `start` to `end`."""
 
     def __init__(self, items: list[T], less: Callable[[T, T], bool]) -> None:

@@ -25,7 +25,7 @@ MAX_HEAD_BYTES: Final = 16 << 10
 _SOCKS: Final = ("socks5", "socks5h")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "socks5": 1080, "socks5h": 1080}
 
-Handshake = Generator[bytes | int, bytes, None]
+Handshake = Generator[bytes | int, bytes]
 """Yields bytes to send, or the number of bytes that it must receive next. The first yield only starts it."""
 
 

@@ -12,7 +12,7 @@ from quorate.client.errors import ClosedError
 from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease
-from quorate.client.mirror import Default, Mirror
+from quorate.client.mirror import Mirror
 from quorate.client.ranges import AnyLease, Data, LeaseId
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.retry import retry_idempotent
@@ -111,8 +111,8 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     @overload
     def get(self, key: Data | None) -> bytes | None: ...
     @overload
-    def get(self, key: Data | None, default: Default) -> bytes | Default: ...
-    def get(self, key: Any, default: Default | None = None) -> bytes | Default | None:
+    def get[Default](self, key: Data | None, default: Default) -> bytes | Default: ...
+    def get[Default](self, key: Any, default: Default | None = None) -> bytes | Default | None:
         """Return a key's value, or `default`."""
         return self._inner.get(key, default)
 

@@ -26,7 +26,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate import errors
 from quorate._clock import monotonic
@@ -54,8 +54,6 @@ from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import Limits
 from quorate.wire.headers import Field
-
-Answer = TypeVar("Answer")
 
 NO_FIELDS: list[Field] = []
 REQUIRE_LEADER: list[Field] = [(b"hasleader", b"true")]
@@ -144,12 +142,12 @@ class Channel:
 
     # Tasks
 
-    def start_task(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
+    def start_task[Answer](self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
         """Start a background task, which `close` cancels."""
         notice_fork()
         return _start_task(work, self._tasks)
 
-    def start_cleanup(self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
+    def start_cleanup[Answer](self, work: Coroutine[Any, Any, Answer]) -> asyncio.Task[Answer]:
         """Start a cleanup task, which `close` waits for briefly. Its errors are ignored."""
         notice_fork()
         task = _start_task(work, self._cleanups)
@@ -270,7 +268,7 @@ class Channel:
 
     # Calls
 
-    async def unary(
+    async def unary[Answer](
         self, method: Method[Answer], request: Message, timeout_s: float | None = None, endpoint: str | None = None
     ) -> Answer:
         """Make a call, with `endpoint` to that member only, on a connection of its own. Raises EtcdError."""
@@ -382,7 +380,7 @@ class Channel:
                 await _pause(attempt)
                 attempt += 1
 
-    async def stream(
+    async def stream[Answer](
         self, method: Method[Answer], fields: list[Field] = NO_FIELDS, max_receive_bytes: int | None = None
     ) -> tuple[Link, Stream]:
         """Open a long-lived stream, waiting for a connection for as long as it takes.
@@ -498,7 +496,7 @@ def _parse(endpoints: Sequence[str], tls: TlsOptions | None) -> list[Target]:
     return parse_targets(endpoints, tls is not None)
 
 
-def _start_task(work: Coroutine[Any, Any, Answer], known: set[asyncio.Task[Any]]) -> asyncio.Task[Answer]:
+def _start_task[Answer](work: Coroutine[Any, Any, Answer], known: set[asyncio.Task[Any]]) -> asyncio.Task[Answer]:
     task = asyncio.get_running_loop().create_task(work)
     known.add(task)
     task.add_done_callback(known.discard)

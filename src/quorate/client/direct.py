@@ -12,7 +12,7 @@ import _socket
 import select
 import time
 
-from quorate._typing import TYPE_CHECKING, TypeVar, deque
+from quorate._typing import TYPE_CHECKING, deque
 from quorate.client.errors import GreetingError
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from quorate.client.method import Message, Method
 
-Answer = TypeVar("Answer")
 
 READ_BYTES = 256 << 10
 TICK_S = 0.5
@@ -101,7 +100,7 @@ class DirectConnection:
     def _ready(self) -> None:
         self._greeted = True
 
-    def start(self, method: Method[Answer], headers: list[Field], timeout_ns: int = 0) -> DirectCall:
+    def start[Answer](self, method: Method[Answer], headers: list[Field], timeout_ns: int = 0) -> DirectCall:
         """Start a call. A timeout of 0 means none."""
         return DirectCall(self, method.path, headers, timeout_ns)
 

@@ -1,7 +1,7 @@
 """The key-value and watch methods of the asyncio client. `mirror` and `recipes` are built on them."""
 
 from collections.abc import Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from quorate.base.arguments import checked
@@ -15,8 +15,6 @@ from quorate.client.watch import Watcher
 from quorate.errors import UNIMPLEMENTED
 from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
-
-Response = TypeVar("Response", pb.PutResponse, pb.DeleteRangeResponse, pb.TxnResponse)
 
 
 @checked
@@ -181,7 +179,9 @@ class KeyClient:
         method = methods.READ_TXN if only_reads else methods.TXN
         return self._written(request, await self.channel.unary(method, request, timeout_s))
 
-    def _written(self, request: object, response: Response) -> Response:
+    def _written[Response: (pb.PutResponse, pb.DeleteRangeResponse, pb.TxnResponse)](
+        self, request: object, response: Response
+    ) -> Response:
         """Make the watchers that have not started yet report this write. Return the response."""
         if self._unstarted:
             changed = list(_changed(request, response))

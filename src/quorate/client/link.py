@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from quorate._clock import monotonic_ns
 from quorate.client.errors import GreetingError, Unprocessed
@@ -22,8 +22,6 @@ from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.headers import Field
-
-Connection = TypeVar("Connection")
 
 TICK_S: Final = 1.0
 QUEUE_HIGH: Final = 64  # unread messages of a stream before flow control stops the server
@@ -215,7 +213,7 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     return link
 
 
-async def race(
+async def race[Connection](
     attempts: Sequence[Callable[[], Coroutine[Any, Any, Connection]]], close: Callable[[Connection], None]
 ) -> tuple[Connection | None, list[OSError]]:
     """Return the first connection that succeeds, and the errors of the attempts that failed before it.

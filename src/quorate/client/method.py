@@ -7,7 +7,7 @@ did not process them, or if the server rejected them before executing anything.
 """
 
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 
 class Message(Protocol):
@@ -17,10 +17,7 @@ class Message(Protocol):
         ...
 
 
-Answer = TypeVar("Answer")
-
-
-class Method(Generic[Answer]):
+class Method[Answer]:
     """One RPC. The asyncio client sends `metadata` with each unary call."""
 
     def __init__(

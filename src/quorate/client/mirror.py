@@ -16,7 +16,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from functools import partial
 from inspect import iscoroutine
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from quorate import errors
 from quorate.base.arguments import checked
@@ -32,7 +32,6 @@ from quorate.client.watch import SeenCluster
 from quorate.proto.kv_pb2 import Event
 
 Changes = dict[bytes, bytes | None]  # None: the key was deleted
-Default = TypeVar("Default")
 
 
 @checked
@@ -135,8 +134,8 @@ class Mirror(Mapping[bytes, bytes]):
     @overload
     def get(self, key: Data | None) -> bytes | None: ...
     @overload
-    def get(self, key: Data | None, default: Default) -> bytes | Default: ...
-    def get(self, key: Any, default: Default | None = None) -> bytes | Default | None:
+    def get[Default](self, key: Data | None, default: Default) -> bytes | Default: ...
+    def get[Default](self, key: Any, default: Default | None = None) -> bytes | Default | None:
         """Return a key's value, or `default`."""
         value = self._find(key)
         return default if value is None else value

@@ -7,16 +7,13 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from os import getpid  # by name, so that a test's patch of `os.getpid` does not look like a fork
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final
 
 from quorate._clock import monotonic
 from quorate.client.fork import pause_during_uwsgi_forks
 
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
-
-def in_thread(function: Callable[[*Arguments], T], *args: *Arguments) -> asyncio.Future[T]:
+def in_thread[*Arguments, T](function: Callable[[*Arguments], T], *args: *Arguments) -> asyncio.Future[T]:
     """Run a blocking function in a daemon thread.
 
     Unlike asyncio's default executor, this works after the main thread has returned, and never delays the exit.
@@ -52,7 +49,7 @@ def _native_loop() -> asyncio.AbstractEventLoop:
     return asyncio.SelectorEventLoop() if sys.platform == "win32" else asyncio.new_event_loop()
 
 
-def _run_in_executor(executor: Executor | None, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+def _run_in_executor[T](executor: Executor | None, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
     return in_thread(function, *args) if executor is None else asyncio.wrap_future(executor.submit(function, *args))
 
 

@@ -3,12 +3,9 @@
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from quorate.client.errors import MAYBE_CODES, ClosedError, EtcdError
 from quorate.client.policy import backoff_s, clock_s
-
-Answer = TypeVar("Answer")
 
 
 def is_transient(error: EtcdError, codes: tuple[int, ...] = MAYBE_CODES) -> bool:
@@ -16,7 +13,7 @@ def is_transient(error: EtcdError, codes: tuple[int, ...] = MAYBE_CODES) -> bool
     return error.code in codes and not isinstance(error, ClosedError)
 
 
-async def retry_idempotent(
+async def retry_idempotent[Answer](
     call: Callable[[], Awaitable[Answer]], codes: tuple[int, ...] = MAYBE_CODES, until_s: float = math.inf
 ) -> Answer:
     """Retry a call on the error `codes`, until it succeeds or clock_s() reaches `until_s`. Raises EtcdError."""

@@ -19,7 +19,7 @@ import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from quorate.base.arguments import check_argument
 from quorate.client.caller import WAITING
@@ -29,8 +29,7 @@ from quorate.client.fork import notice_fork, reset_after_fork
 from quorate.client.policy import GRACE_S
 from quorate.client.process import new_loop
 
-T = TypeVar("T")
-Undo = Callable[[T], Coroutine[Any, Any, None]]
+type Undo[T] = Callable[[T], Coroutine[Any, Any, None]]
 INTERRUPT_S: Final = 3 * GRACE_S  # how long an interrupted call may clean up
 NO_LIMIT: Final = math.inf
 POLL_S: Final = 1.0  # how often a waiting caller checks that the thread is alive
@@ -79,7 +78,7 @@ class Runner:
         if not self._closed and self._thread is not None and self._loop.is_closed():
             raise self._ended_error(False)
 
-    def run(self, work: Coroutine[Any, Any, T], undo: Undo[T] | None = None, timeout_s: float | None = None) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T], undo: Undo[T] | None = None, timeout_s: float | None = None) -> T:
         """Run a coroutine and return its result. An interrupt (KeyboardInterrupt) cancels it and waits for its cleanup.
 
         If the coroutine had already completed, `undo` reverts its effect. `timeout_s` is the timeout that the coroutine
@@ -87,11 +86,11 @@ class Runner:
         """
         return self._run(_Call(work, undo, cancelable=True), timeout_s)
 
-    def finish(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+    def finish[T](self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         """Run a coroutine that releases something. Neither an interrupt nor a timeout cancels it."""
         return self._run(_Call(work, None, cancelable=False), timeout_s)
 
-    def _run(self, call: _Call[T], timeout_s: float | None) -> T:
+    def _run[T](self, call: _Call[T], timeout_s: float | None) -> T:
         failure: EtcdError | None = None
         try:
             self._queue(call)
@@ -200,7 +199,7 @@ class _Probe:
         self.passed = True
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """A coroutine and its result. The caller waits on a plain lock.
 
     A Future acquires its lock in Python code. An interrupt at that point would leave it locked and block the loop.

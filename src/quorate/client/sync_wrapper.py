@@ -12,16 +12,10 @@ from contextlib import AbstractAsyncContextManager
 from functools import cache, partial
 from inspect import get_annotations, isfunction, signature
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from quorate.client.runner import NO_LIMIT, Runner
 
-P = ParamSpec("P")
-Result = TypeVar("Result")
-Wrapper = TypeVar("Wrapper")
-Run = TypeVar("Run")
-Inner = TypeVar("Inner")
-Entered = TypeVar("Entered", bound=AbstractAsyncContextManager[object])
 DefaultTimeout = Callable[[Any], float]
 
 
@@ -30,7 +24,7 @@ def no_limit(_: object) -> float:
     return NO_LIMIT
 
 
-class SyncWrapper(Generic[Inner]):
+class SyncWrapper[Inner]:
     """Base of the blocking classes: an asyncio object, and the runner whose loop it belongs to."""
 
     def __init__(self, runner: Runner, inner: Inner) -> None:
@@ -44,7 +38,7 @@ class SyncWrapper(Generic[Inner]):
                 method.__module__, method.__qualname__ = cls.__module__, f"{cls.__qualname__}.{name}"
 
 
-class SyncContext(SyncWrapper[Entered]):
+class SyncContext[Entered: AbstractAsyncContextManager[object]](SyncWrapper[Entered]):
     """A SyncWrapper around an asynchronous context manager."""
 
     _enter_timeout: DefaultTimeout = staticmethod(no_limit)
@@ -65,7 +59,7 @@ async def exit_block(entered: Any) -> None:
     await entered.__aexit__(None, None, None)
 
 
-def copy_signature(method: Callable[..., object], run: Run, result: object = None) -> Run:
+def copy_signature[Run](method: Callable[..., object], run: Run, result: object = None) -> Run:
     """Give `run` the name, docstring and signature of `method`, with `result` as the return type if it is given.
 
     Unlike `functools.wraps`, this sets no `__wrapped__`, because frameworks would follow it and take `run` for a
@@ -88,7 +82,7 @@ def _type(text: str, module: str) -> object:
     return eval(text, vars(sys.modules[module]))
 
 
-def blocking(
+def blocking[**P, Result](
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
     undo: Callable[[Any, Result], Coroutine[Any, Any, None]] | None = None,
     default: DefaultTimeout | None = None,
@@ -111,7 +105,7 @@ def blocking(
     return copy_signature(method, run)
 
 
-def shielded(
+def shielded[**P, Result](
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
 ) -> Callable[Concatenate[Any, P], Result]:
     """Wrap a coroutine method that releases something, so that an interrupt does not cancel it."""
@@ -123,7 +117,7 @@ def shielded(
     return copy_signature(method, run)
 
 
-def direct(method: Callable[Concatenate[Any, P], Result]) -> Callable[Concatenate[Any, P], Result]:
+def direct[**P, Result](method: Callable[Concatenate[Any, P], Result]) -> Callable[Concatenate[Any, P], Result]:
     """Wrap a plain method, which runs in the caller's thread."""
 
     def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Result:
@@ -132,7 +126,7 @@ def direct(method: Callable[Concatenate[Any, P], Result]) -> Callable[Concatenat
     return copy_signature(method, run)
 
 
-def wrapped(
+def wrapped[Result, Wrapper, **P](
     wrapper: Callable[[Runner, Result], Wrapper], method: Callable[Concatenate[Any, P], Result]
 ) -> Callable[Concatenate[Any, P], Wrapper]:
     """Wrap a plain method whose result needs a SyncWrapper of its own."""

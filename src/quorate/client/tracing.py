@@ -7,7 +7,7 @@ the operation and the server, never keys or values. Streams (watches, keepalives
 import sys
 from collections.abc import Coroutine
 from functools import cache
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError
@@ -19,20 +19,20 @@ from quorate.version import VERSION
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
 
-Answer = TypeVar("Answer")
-
 
 class TracedChannel(Channel):
     """A channel that creates a span for each unary call."""
 
-    def unary(
+    def unary[Answer](
         self, method: Method[Answer], request: Message, timeout_s: float | None = None, endpoint: str | None = None
     ) -> Coroutine[Any, Any, Answer]:
         """Make a call as Channel does, within a span."""
         call = super().unary(method, request, timeout_s, endpoint)
         return call if "opentelemetry.trace" not in sys.modules else self._traced(method, endpoint, call)
 
-    async def _traced(self, method: Method[Answer], endpoint: str | None, call: Coroutine[Any, Any, Answer]) -> Answer:
+    async def _traced[Answer](
+        self, method: Method[Answer], endpoint: str | None, call: Coroutine[Any, Any, Answer]
+    ) -> Answer:
         from opentelemetry.trace import SpanKind, StatusCode
 
         operation = method.path.rpartition(b"/")[2].decode()

@@ -9,7 +9,7 @@ from asyncio import to_thread
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from starlette.exceptions import HTTPException
@@ -47,7 +47,6 @@ from quorate.ops.keys.paging import Ranges
 from quorate.ops.keys.times import times_of
 from quorate.proto.kv_pb2 import Event
 
-T = TypeVar("T")
 DIFF_LINES, EVENT_LINES = 5000, 200  # maximum lines of a diff: in a key's history or preview, and on the Live page
 CHANGED = "another client has modified this key since you opened it; saving applies the diff below"
 HISTORY_CHANGED = "the cluster has been restored from a backup or replaced"
@@ -83,7 +82,7 @@ async def strategy_for(session: Session) -> browse.QueryStrategy:
 # -- Reading
 
 
-async def _permitted(session: Session, start: bytes, end: bytes, read: Callable[[Ranges], Awaitable[T]]) -> T:
+async def _permitted[T](session: Session, start: bytes, end: bytes, read: Callable[[Ranges], Awaitable[T]]) -> T:
     """Call `read` on a range or, if that is denied, on the parts that the user may read. Raises EtcdError.
 
     The readable ranges are cached briefly, because upstream etcd writes user and role lookups to its Raft log.

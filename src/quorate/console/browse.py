@@ -18,7 +18,7 @@ from asyncio import Task, as_completed, create_task, gather, timeout
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.client.ops import range_request
@@ -29,7 +29,6 @@ from quorate.ops.keys.paging import Pager, Ranges
 from quorate.ops.probe.members import agrees
 from quorate.proto import rpc_pb2 as pb
 
-T = TypeVar("T")
 RESPONSE_TIMEOUT_S = 0.8  # a cluster that takes longer to respond is shown as not responding
 PAGE = 200
 NAME_BYTES = 1000  # a key can be a megabyte long
@@ -168,7 +167,7 @@ def cut(ranges: Ranges, start: bytes, end: bytes) -> Ranges:
     return [(first, last) for first, last in found if _order(last) > (False, first)]
 
 
-async def from_quorum(client: Client, read: Callable[[], Coroutine[Any, Any, T]]) -> tuple[T, bool]:
+async def from_quorum[T](client: Client, read: Callable[[], Coroutine[Any, Any, T]]) -> tuple[T, bool]:
     """Run `read` on a member that has quorum, and return its result and True. Raises EtcdError.
 
     If no member has quorum, return any member's result and False. The check is needed because the reads are

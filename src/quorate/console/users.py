@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.client import Client, EtcdError
 from quorate.client.ranges import prefix_end
@@ -16,7 +16,6 @@ from quorate.ops.probe.cluster import asks_for_users
 from quorate.proto.auth_pb2 import Permission
 from quorate.tls.validity import Validity
 
-T = TypeVar("T")
 USER_LOOKUP_TIMEOUT_S = 1.0  # timeout for confirming the user named in a client certificate
 BATCH_SIZE = 8  # concurrent user or role lookups
 KINDS = {Permission.READ: "read", Permission.WRITE: "write", Permission.READWRITE: "read and write"}
@@ -37,7 +36,7 @@ async def list_all(client: Client) -> dict[str, Any]:
     }
 
 
-async def _each(fetch: Callable[[str], Awaitable[list[T]]], names: list[str]) -> list[list[T]]:
+async def _each[T](fetch: Callable[[str], Awaitable[list[T]]], names: list[str]) -> list[list[T]]:
     """Look up each name, a few at a time, because upstream etcd sends these requests through its Raft log."""
     results: list[list[T]] = []
     for at in range(0, len(names), BATCH_SIZE):

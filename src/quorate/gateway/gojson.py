@@ -7,7 +7,7 @@ Source: Go 1.26, encoding/json/{scanner,decode,stream}.go.
 
 import re
 from collections.abc import Callable, Generator
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 from quorate.base.gotext import quote
 from quorate.sched.limit_table import JSON_SCALARS, JSON_VALUES, Limit
@@ -202,7 +202,7 @@ _OBJECT: Final = b"{"
 _LIST: Final = b"["
 _QUOTES: Final = {"'": "\\'", '"': '"'}
 
-_Matcher: TypeAlias = Callable[[bytearray, int], re.Match[bytes]]
+type _Matcher = Callable[[bytearray, int], re.Match[bytes]]
 
 
 def _matcher(pattern: bytes) -> _Matcher:

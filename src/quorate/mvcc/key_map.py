@@ -7,19 +7,17 @@ that all fall into one shard. For the same reason, the order of iteration differ
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.untracked import untracked
 from quorate.sched.thresholds import thresholds
 
-V = TypeVar("V")
-
 SHARDS: Final = 1021  # a prime, because each dictionary uses the low bits of the same hash
 
 
-class KeyMap(Generic[V]):
+class KeyMap[V]:
     """Values by key. A value is never None and never refers to the map."""
 
     def __init__(self) -> None:

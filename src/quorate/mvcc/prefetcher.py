@@ -7,14 +7,12 @@ read waits for its page faults.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.mvcc.reader import StoreReader
 from quorate.sched.scheduler import CLIENT
 from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.residency import NotResidentError
-
-T = TypeVar("T")
 
 UNLIMITED: Final = 1 << 30
 
@@ -29,7 +27,7 @@ class Prefetcher:
         self._for_apply = for_apply
         self._revisions: list[bytes] = []  # of the latest prefetch
 
-    def cached_only(self, read: Callable[[], T]) -> T:
+    def cached_only[T](self, read: Callable[[], T]) -> T:
         """Call `read`. Its lookups in the store raise NotResidentError instead of waiting for the disk."""
         store = self._store
         store.residency = store.backend.residency()
@@ -38,7 +36,7 @@ class Prefetcher:
         finally:
             store.residency = None
 
-    def attempt(self, read: Callable[[], T], upcoming: Callable[[], list[bytes]]) -> T | None:
+    def attempt[T](self, read: Callable[[], T], upcoming: Callable[[], list[bytes]]) -> T | None:
         """Return the result of `read`, or None if it stalls. `upcoming` then returns the revisions to prefetch."""
         try:
             result = self.cached_only(read)

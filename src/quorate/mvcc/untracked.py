@@ -6,14 +6,12 @@ keys cannot be part of a reference cycle, so the collector need not know them. R
 
 import ctypes
 import gc
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _UNTRACK: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
 
 
-def untracked(container: T) -> T:
+def untracked[T](container: T) -> T:
     """Hide a built-in container from the collector, and return it. Its elements must never refer back to it."""
     if gc.is_tracked(container):
         _UNTRACK(container)

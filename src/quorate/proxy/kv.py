@@ -4,7 +4,7 @@ Source: etcd's server/proxy/grpcproxy/kv.go, client/v3/ordering.
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -33,8 +33,6 @@ from quorate.proxy.upstream import Upstream, fields_of, once, token_of, unary_fi
 from quorate.wire.headers import Field
 from quorate.wire.rpc import Router, ServerCall
 
-M = TypeVar("M", bound=Message)
-
 RANGE: Final = methods.RANGE.path
 RANGE_STREAM: Final = methods.RANGE_STREAM.path
 PUT: Final = methods.PUT.path
@@ -48,7 +46,7 @@ NOT_ORDERED: Final = RpcError(errors.UNIMPLEMENTED, "RangeStream is not supporte
 _ORDER_ATTEMPTS: Final = 5  # for each endpoint
 
 
-def parse(message: type[M], raw: bytes) -> M:
+def parse[M: Message](message: type[M], raw: bytes) -> M:
     """Decode a request. Raises the same RpcError as a member would."""
     try:
         return message.FromString(raw)

@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
 from quorate.errors import storage_error
@@ -48,9 +48,6 @@ _QUEUE_DEPTH: Final = 32  # extents that a prefetch requests at once; a page fau
 _FUTILE_READS: Final = 4  # consecutive reads that cache nothing, after which prefetching pauses
 _PAUSE_S: Final = 60.0
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 def _mark(error: OSError, owner: object) -> None:
     """Mark a storage error, and name its file. An unhandled OSError stops the member only if it is marked."""
@@ -59,7 +56,7 @@ def _mark(error: OSError, owner: object) -> None:
     storage_error(error)
 
 
-def _storage(method: Callable[P, R]) -> Callable[P, R]:
+def _storage[**P, R](method: Callable[P, R]) -> Callable[P, R]:
     """Pass a method's OSErrors to `_mark`. Writes and fsyncs do that themselves, which saves them a call."""
 
     @wraps(method)

@@ -28,7 +28,7 @@ from quorate import _clock
 from quorate.base.bugs import BugLog, stack_of
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
-from quorate.interfaces import DISK_FULL, Done, Log, Loop, NullLog, T, Timer
+from quorate.interfaces import DISK_FULL, Done, Log, Loop, NullLog, Timer
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
@@ -174,15 +174,15 @@ class UvLoop(Loop):
 
     # Worker threads. Each thread's completions arrive in the order of its jobs.
 
-    def work(self, job: Callable[[], T], done: Done[T]) -> None:
+    def work[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in the storage thread."""
         self._submit("storage", job, done)
 
-    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
+    def sync[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run an fsync in the WAL thread."""
         self._submit("log", job, done)
 
-    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
+    def sync_within[T](self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         """Run an fsync in the WAL thread, and wait briefly, so that a fast one ends within this iteration."""
         self._awaited = job
         self._submit("log", job, done)
@@ -195,7 +195,7 @@ class UvLoop(Loop):
             raise self._awaited_error
         return True
 
-    def compute(self, job: Callable[[], T], done: Done[T]) -> None:
+    def compute[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job that releases the GIL in an idle or new compute thread. The caller limits the number of jobs."""
         name, number = "compute", 1
         while name in self._computing:
@@ -212,21 +212,21 @@ class UvLoop(Loop):
         except RuntimeError:  # the process may not start another thread
             self._submit("compute", job, done)
 
-    def read(self, job: Callable[[], T], done: Done[T]) -> None:
+    def read[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in the reader thread."""
         self._read_in("reader", job, done)
 
-    def read_for_apply(self, job: Callable[[], T], done: Done[T]) -> None:
+    def read_for_apply[T](self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in a second reader thread, which clients' scans do not use."""
         self._read_in("apply-reader", job, done)
 
-    def _read_in(self, name: str, job: Callable[[], T], done: Done[T]) -> None:
+    def _read_in[T](self, name: str, job: Callable[[], T], done: Done[T]) -> None:
         try:
             self._submit(name, job, done)
         except RuntimeError:  # the process may not start another thread
             self.work(job, done)
 
-    def _submit(self, name: str, job: Callable[[], T], done: Done[T]) -> None:
+    def _submit[T](self, name: str, job: Callable[[], T], done: Done[T]) -> None:
         known = self._threads.get(name)
         if known is None:
             jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()

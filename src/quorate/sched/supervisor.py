@@ -6,13 +6,10 @@ Code that catches an unexpected exception passes it here. If `errors.is_fatal` h
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from quorate.base.units import MINUTE, SECOND
 from quorate.errors import is_fatal
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 REQUEST: Final = "request"
 CONNECTION: Final = "connection"
@@ -87,7 +84,7 @@ class Part:
         self._backoff_ns = 0
         self._started_ns = 0
 
-    def run(self, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+    def run[**P, T](self, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
         """Return the result of a call into the part, or None if the part is down or fails."""
         if not self.running:
             return None
@@ -100,7 +97,7 @@ class Part:
         self._depth -= 1
         return result if self._survived() else None
 
-    def guard(self, call: Callable[P, object]) -> Callable[P, None]:
+    def guard[**P](self, call: Callable[P, object]) -> Callable[P, None]:
         """Wrap a callback of the part. It is dropped if the part fails before the callback is due."""
         return partial(self._call_back, self._restarts, call)
 

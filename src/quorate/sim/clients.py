@@ -31,7 +31,7 @@ from quorate.sim.history import Op
 from quorate.sim.node import Node
 from quorate.sim.world import World
 
-Script = Generator["int | Op", None, None]
+Script = Generator["int | Op"]
 
 _REST_NS = 200 * MILLISECOND
 _LOGIN_GAP_NS = 100 * MILLISECOND

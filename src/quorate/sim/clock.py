@@ -19,7 +19,7 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from quorate.base.units import MICROSECOND, SECOND
-from quorate.interfaces import Done, Loop, T, Timer
+from quorate.interfaces import Done, Loop, Timer
 from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import PowerCut
 
@@ -134,13 +134,13 @@ class NodeLoop(Loop):
         self.clock.at(self.monotonic_ns() + delay_ns, timer.deliver)
         return timer
 
-    def work(self, job: Callable[[], T], done: Done[T]) -> None:
+    def work[T](self, job: Callable[[], T], done: Done[T]) -> None:
         self.workers[1].add(job, done)
 
-    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
+    def sync[T](self, job: Callable[[], T], done: Done[T]) -> None:
         self.workers[0].add(job, done)
 
-    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
+    def sync_within[T](self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         result, error = self.run_worker(job)
         self.spend(min(wait_ns, self._worker_ns))
         if self._worker_ns > wait_ns:
@@ -245,7 +245,7 @@ class NodeLoop(Loop):
         """Deliver a call after the time that the worker's last job used."""
         self.clock.later(self._worker_ns + self.event_ns, lambda: self.call(call))
 
-    def run_worker(self, job: Callable[[], T]) -> tuple[T | None, BaseException | None]:
+    def run_worker[T](self, job: Callable[[], T]) -> tuple[T | None, BaseException | None]:
         """Run a job as a worker does."""
         self._in_worker = True
         self._worker_ns = 0
@@ -267,7 +267,7 @@ class Worker:
         self.job: Job | None = None  # the job that is scheduled but has not run yet
         self._loop = loop
 
-    def add(self, job: Callable[[], T], done: Done[T]) -> None:
+    def add[T](self, job: Callable[[], T], done: Done[T]) -> None:
         self.jobs.append((job, done))
         if len(self.jobs) == 1:
             self._begin()
@@ -283,7 +283,7 @@ class Worker:
         self.job = None
         self._loop.deliver_later(lambda: self._done(done, result, error))
 
-    def _done(self, done: Done[T], result: T | None, error: BaseException | None) -> None:
+    def _done[T](self, done: Done[T], result: T | None, error: BaseException | None) -> None:
         self.jobs.popleft()
         if self.jobs:
             self._begin()

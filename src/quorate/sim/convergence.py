@@ -20,7 +20,7 @@ _CONVERGE_NS: Final = 60 * SECOND
 _POLL_INTERVAL_NS: Final = 100 * MILLISECOND
 
 State = tuple[object, ...]
-Wait = Generator[int, None, None]
+Wait = Generator[int]
 
 
 def become_equal(world: World) -> Wait:

@@ -16,14 +16,13 @@ The encoder uses only static indexes and literals without indexing. A block ther
 constant blocks are built once. Strings are not Huffman-coded: they are short, so it would cost more than it saves.
 """
 
-from quorate._typing import Any, Final, TypeVar
+from quorate._typing import Any, Final
 from quorate.base.protowire import varint
 from quorate.sched.limit_table import HEADER_BLOCK
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.hpack_tables import STATIC_TABLE, huffman_states
 
 Field = tuple[bytes, bytes]
-Head = TypeVar("Head")
 
 TABLE_SIZE: Final = 4096
 EMPTY_TABLE: Final = b"\x20"  # a size update to 0, at the start of a block
@@ -157,7 +156,7 @@ class HeaderDecoder:
                 self.too_large = True
         return [] if self.too_large else fields
 
-    def keep(self, heads: dict[bytes, Head], block: bytes, head: Head, generation: int) -> None:
+    def keep[Head](self, heads: dict[bytes, Head], block: bytes, head: Head, generation: int) -> None:
         """Cache `head` as the meaning of `block`. `generation` is the value from before the block was decoded."""
         if generation != self.generation:
             heads.clear()  # the indexes in cached blocks may now refer to other entries

@@ -5,7 +5,6 @@ Each scenario runs on a new member of each kind, so the revisions are equal.
 
 import random
 from collections.abc import Callable
-from typing import TypeVar
 
 import grpc
 import pytest
@@ -28,10 +27,8 @@ pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 PREFIX = b"job/"
 LARGE_REVISION_MB = 80
 
-Result = TypeVar("Result")
 
-
-def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, Result]:
+def on_both[Result](scenario: Callable[[Member, Connection], Result]) -> tuple[Result, Result]:
     """Run a scenario with a member and a connection for writes. Return the results of upstream and Quorate."""
 
     def run(kind: str) -> Result:

@@ -10,7 +10,7 @@ write, a failed comparison may therefore be repeated. Members that really differ
 import random
 from collections import Counter, deque
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.differential.runner import DifferenceError, same, short
@@ -22,8 +22,6 @@ ANONYMOUS = ""  # a caller without a token
 STALE = "stale"  # a caller with a token from before a change of users or roles
 # These requests change who can log in. After other changes, simple tokens stay valid, but JWTs do not.
 LOGIN_CHANGES = ("UserAdd", "UserDelete", "UserChangePassword", "AuthEnable", "AuthDisable")
-
-Result = TypeVar("Result")
 
 
 class Session:
@@ -136,7 +134,7 @@ class Session:
 
         return self.confirmed(compare)
 
-    def confirmed(self, compare: Callable[[], Result]) -> Result:
+    def confirmed[Result](self, compare: Callable[[], Result]) -> Result:
         """Run a comparison, and repeat it if a late write can explain its failure."""
         while True:
             try:

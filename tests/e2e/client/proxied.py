@@ -2,16 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from quorate.client import Client
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
 
-T = TypeVar("T")
 
-
-def through_proxy(member: Member, body: Callable[[Client, Client, Proxy], Awaitable[T]]) -> T:
+def through_proxy[T](member: Member, body: Callable[[Client, Client, Proxy], Awaitable[T]]) -> T:
     async def run() -> T:
         proxy = await Proxy(member.client_port).start()
         try:

@@ -91,7 +91,7 @@ async def run_workers(member: Member, path: Path, faults: list[str]) -> None:
             await async_until(lambda: path.stat().st_size)
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(SECONDS):
-                    await asyncio.gather(*map(inject_faults, proxies, processes))
+                    await asyncio.gather(*map(inject_faults, proxies, processes, strict=True))
     finally:
         for process in processes:
             process.kill()

@@ -107,7 +107,7 @@ class ThreadedMachine(Machine):
 
 class _InlineExecutor(Executor):
     def map(self, work, *items):
-        return map(work, *items)
+        return map(work, *items, strict=True)
 
     def submit(self, work, *args):
         future = Future()

@@ -6,7 +6,6 @@ If a connection breaks, its calls in flight fail and it is reopened. New calls w
 import asyncio
 from collections.abc import Callable, Iterator
 from itertools import cycle
-from typing import TypeVar
 
 from quorate import errors
 from quorate.base.tls_errors import go_error_text
@@ -22,7 +21,6 @@ from quorate.wire.headers import Field
 
 CALL_TIMEOUT_S = 60.0
 RECONNECT_S = 0.1
-Answer = TypeVar("Answer")
 
 
 class Slot:
@@ -141,7 +139,7 @@ class Pool:
         """Return the connection of a client or stream."""
         return self.conns[number % len(self.conns)]
 
-    async def ask(self, conn: Conn, method: Method[Answer], request: Message) -> Answer:
+    async def ask[Answer](self, conn: Conn, method: Method[Answer], request: Message) -> Answer:
         """Make one call. Raises RpcError."""
         link = await self.link(conn)
         data = request.SerializeToString()

@@ -13,7 +13,7 @@ import math
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.gotext import FlagValueError
 from quorate.cli.framework.flags import parse_int64, parse_uint64
@@ -34,7 +34,7 @@ class Scalar:
     value: bool | int | float | str
 
 
-Node: TypeAlias = "Scalar | list[Node] | dict[str, Node] | None"
+type Node = Scalar | list[Node] | dict[str, Node] | None
 
 _TAG: Final = "tag:yaml.org,2002:"
 _TYPES: Final = {"bool": (bool,), "int": (int,), "float": (float, int), "null": (type(None),)}

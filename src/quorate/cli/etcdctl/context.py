@@ -4,7 +4,7 @@ The environment, the TLS files and the output format are read when the command f
 has checked its arguments. This way, errors are reported in the same order as upstream's.
 """
 
-from quorate._typing import TYPE_CHECKING, Any, Sequence, TypeVar, import_module
+from quorate._typing import TYPE_CHECKING, Any, Sequence, import_module
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError
 from quorate.cli.framework.program import Context as BaseContext
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from quorate.cli.etcdctl.session import Session
     from quorate.client.method import Message, Method
 
-Answer = TypeVar("Answer")
 
 FORMATS = {
     "simple": "simple:SimplePrinter",
@@ -114,7 +113,7 @@ class Context(BaseContext):
         found: Method[Any] = getattr(kv_codec if is_enough else import_module("quorate.client.methods"), name)
         return found
 
-    def call(
+    def call[Answer](
         self, method: Method[Answer], request: Message, limited: bool = True, status: int = ERROR, wrap: str = "{}"
     ) -> Answer:
         """Make a call, with --command-timeout if `limited`. On failure, raise ExitError with `status`."""
@@ -126,7 +125,7 @@ class Context(BaseContext):
         except CallError as error:
             raise ExitError(status, wrap.format(error.text)) from None
 
-    def answer(
+    def answer[Answer](
         self,
         kind: str,
         method: Method[Answer],

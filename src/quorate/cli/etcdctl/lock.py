@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from types import FrameType
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -33,8 +32,6 @@ from quorate.errors import LEASE_NOT_FOUND
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 from quorate.wire import grpc
-
-T = TypeVar("T")
 
 ELECT_TTL_S = 60
 POLL_INTERVAL_S = 0.1
@@ -132,7 +129,7 @@ class QueueEntry:
             if error.text != LEASE_NOT_FOUND.text:
                 raise
 
-    def _retry(self, method: Method[T], request: Message, limit_s: float) -> tuple[T, bool]:
+    def _retry[T](self, method: Method[T], request: Message, limit_s: float) -> tuple[T, bool]:
         """Call with retries and failover. Return the response, and whether it took a retry. Raises CallError."""
         until_s = time.monotonic() + limit_s
         attempt = 0

@@ -15,7 +15,6 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
-from typing import TypeVar
 
 from quorate import errors
 from quorate.base.gotext import encode, quote
@@ -33,8 +32,6 @@ from quorate.client.scan import Pages
 from quorate.client.watch import SeenCluster
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
-
-Answer = TypeVar("Answer")
 
 PAGE_KEYS = 1000
 RECENT_KEYS = 1000
@@ -92,7 +89,7 @@ class Side:
         self.prefix = prefix
         self.start, self.end = span(prefix, None, prefix=True)
 
-    def retried(self, call: Callable[[], Answer]) -> Answer:
+    def retried[Answer](self, call: Callable[[], Answer]) -> Answer:
         """Repeat a call until it succeeds or is rejected. The mirror's writes are idempotent. Raises CallError."""
         attempts = count()
         self.waiting_s = time.monotonic()
@@ -107,7 +104,7 @@ class Side:
         finally:
             self.waiting_s = None
 
-    def call(self, method: Method[Answer], request: Message) -> Answer:
+    def call[Answer](self, method: Method[Answer], request: Message) -> Answer:
         answer = self.retried(lambda: self.session.call(method, request))
         self.responses += 1
         return answer

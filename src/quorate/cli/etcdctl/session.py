@@ -8,7 +8,7 @@ import sys
 import time
 
 from quorate import errors
-from quorate._typing import TYPE_CHECKING, Any, TypeVar
+from quorate._typing import TYPE_CHECKING, Any
 from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from quorate.client.method import Message, Method
     from quorate.runtime.log.zap import ZapLog
 
-Answer = TypeVar("Answer")
 
 SEND_BYTES = 2 << 20
 KNOWN = frozenset(each.text for each in vars(errors).values() if isinstance(each, RpcError))
@@ -216,7 +215,7 @@ class Session:
                 raise
         self._token_from = self._conn
 
-    def call(
+    def call[Answer](
         self, method: Method[Answer], request: Message, limit_s: float | None = None, quiet: bool = False
     ) -> Answer:
         """Make a unary call, with retries. Without `limit_s` it has no deadline. Raises CallError.
@@ -244,7 +243,7 @@ class Session:
                 time.sleep(backoff_s(attempt))
             attempt += 1
 
-    def _once(self, method: Method[Answer], request: Message, until_s: float | None) -> Answer:
+    def _once[Answer](self, method: Method[Answer], request: Message, until_s: float | None) -> Answer:
         data = request.SerializeToString()
         conn = self.connection(until_s)
         if len(data) > self._max_send_bytes:
@@ -268,7 +267,7 @@ class Session:
             raise
         return method.decode(b"".join(parts))
 
-    def open(
+    def open[Answer](
         self, method: Method[Answer], headers: list[Field] | None = None, limit_s: float | None = None
     ) -> DirectCall:
         """Open a stream. Raises CallError.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from quorate import errors
 from quorate.client import BlockingClient, TlsOptions
@@ -10,7 +10,6 @@ from quorate.compat.etcd3 import exceptions
 from quorate.compat.etcd3.stubs import AuthStub, ClusterStub, KVStub, LeaseStub, MaintenanceStub
 from quorate.proto import rpc_pb2 as pb
 
-Answer = TypeVar("Answer")
 Metadata = tuple[tuple[str, str], ...]
 
 _BY_CODE: Final[dict[int, type[exceptions.Etcd3Exception]]] = {
@@ -105,6 +104,6 @@ class BaseClient:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _call(self, method: Callable[..., Answer], request: object) -> Answer:
+    def _call[Answer](self, method: Callable[..., Answer], request: object) -> Answer:
         with translated():
             return method(request, self.timeout, credentials=self.call_credentials, metadata=self.metadata)

@@ -7,7 +7,7 @@ A failed call raises `exceptions.RpcError`.
 
 import asyncio
 from collections.abc import Iterable, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from quorate import errors
 from quorate.client import BlockingClient, EtcdError, methods
@@ -16,8 +16,6 @@ from quorate.client.method import Message, Method
 from quorate.client.watch import Watcher
 from quorate.compat.etcd3.exceptions import RpcError, new_rpc_error
 from quorate.proto import rpc_pb2 as pb
-
-Answer = TypeVar("Answer")
 
 CONNECT_S: Final = 3.0
 """A call fails after this long without a connection. Once it is sent, only the caller's timeout applies."""
@@ -33,7 +31,7 @@ def rpc_error(error: EtcdError) -> RpcError:
     return converted
 
 
-class Rpc(Generic[Answer]):
+class Rpc[Answer]:
     """A unary method."""
 
     def __init__(self, channel: BlockingClient, method: Method[Answer]) -> None:
@@ -49,7 +47,9 @@ class Rpc(Generic[Answer]):
             raise rpc_error(error) from None
 
 
-async def _unary(client: BlockingClient, method: Method[Answer], request: Message, timeout: float | None) -> Answer:
+async def _unary[Answer](
+    client: BlockingClient, method: Method[Answer], request: Message, timeout: float | None
+) -> Answer:
     channel = client._inner.channel
     limit_s = UNLIMITED_S if timeout is None else timeout
     try:

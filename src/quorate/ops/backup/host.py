@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
 
-from quorate.client.process import Arguments, T, in_thread
+from quorate.client.process import in_thread
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.times import WallUs
 
@@ -46,7 +46,7 @@ class Host:
         """Return a random number in a range."""
         return random.uniform(low, high)
 
-    def in_thread(self, function: Callable[[*Arguments], T], *args: *Arguments) -> Awaitable[T]:
+    def in_thread[*Arguments, T](self, function: Callable[[*Arguments], T], *args: *Arguments) -> Awaitable[T]:
         """Run a blocking function. It goes on if the caller is canceled."""
         return in_thread(function, *args)
 

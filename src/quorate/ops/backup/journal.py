@@ -79,7 +79,7 @@ def write_record(store: Store, name: str, record: Record) -> None:
     store.put(name, io.BytesIO(encode_record(record)))
 
 
-def read_record(store: Store, kind: type[Record], name: str) -> Record:
+def read_record[R: Record](store: Store, kind: type[R], name: str) -> R:
     """Download and parse a record. Raises DamagedError or another ArchiveError."""
     content = b""
     for chunk in store.read(name):
@@ -89,12 +89,12 @@ def read_record(store: Store, kind: type[Record], name: str) -> Record:
     return decode_record(kind, name, content)
 
 
-def _read_newest(
-    store: Store, kind: type[Record], series: list[list[str]], damaged: list[DamagedError]
-) -> list[Record]:
+def _read_newest[R: Record](
+    store: Store, kind: type[R], series: list[list[str]], damaged: list[DamagedError]
+) -> list[R]:
     """Return the last readable record of each series of names. Add the corrupt ones to `damaged`."""
 
-    def read(names: list[str]) -> Record | None:
+    def read(names: list[str]) -> R | None:
         for name in reversed(names[-ATTEMPTS:]):
             try:
                 return read_record(store, kind, name)

@@ -8,7 +8,7 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from functools import cached_property
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from quorate.ops.backup.clock import Jump
 from quorate.ops.backup.errors import ArchiveError, DamagedError
@@ -192,9 +192,6 @@ class Acknowledgement:
     time_us: WallUs = NO_WALL
 
 
-Record = TypeVar("Record", Head, Horizon, RefusedCluster, Disagreement, Split, Acknowledgement)
-
-
 def address_of(peer_urls: Iterable[str], client_urls: Iterable[str]) -> str:
     """Return where a member runs. A copy keeps the peer URLs in its data, but publishes its own client URLs."""
     return f"{','.join(sorted(peer_urls))} {','.join(sorted(client_urls))}"
@@ -210,12 +207,15 @@ def horizon_name(history: str) -> str:
     return f"{history}/retention.json"
 
 
+type Record = Head | Horizon | RefusedCluster | Disagreement | Split | Acknowledgement
+
+
 def encode_record(record: Record) -> bytes:
     """Return the content of a record's object."""
     return _wrap(FORMAT, {_STORED_AS.get(f.name, f.name): getattr(record, f.name) for f in fields(record)})
 
 
-def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
+def decode_record[R: Record](kind: type[R], name: str, content: bytes) -> R:
     """Parse a record. Raises DamagedError, or ArchiveError if a later version of Quorate wrote it."""
     try:
         outer = json.loads(content)

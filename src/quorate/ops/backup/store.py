@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
-from typing import IO, Any, Final, NamedTuple, TypeVar
+from typing import IO, Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from quorate.base import child_bugs
@@ -44,7 +44,6 @@ RESERVE_VOLUME_MIN: Final = 64 << 20  # a smaller volume cannot hold a member wi
 RESERVE_INODES: Final = 10_000
 _TEMPORARY: Final = ".quorate-tmp-"
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/")
-_T = TypeVar("_T")
 
 
 class Entry(NamedTuple):
@@ -502,7 +501,7 @@ def _delete(client: Any, names: list[str]) -> bool:
     return True
 
 
-def _retried(request: Callable[..., _T], *args: object, **kwargs: object) -> _T:
+def _retried[T](request: Callable[..., T], *args: object, **kwargs: object) -> T:
     """Make a request. Retry it once if it stalls, and after pauses if it is throttled.
 
     Longer retries in obstore would not cover a batch deletion, or a listing that stalls after its headers.

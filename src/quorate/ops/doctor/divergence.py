@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping
 from functools import reduce
 from operator import and_
-from typing import TypeVar
 
 from quorate.base.gotext import quote
 from quorate.base.permissions import Grant, access_name
@@ -17,8 +16,6 @@ from quorate.ops.doctor.split_brain import has_split_brain, leaders_of, lists_di
 from quorate.ops.probe.auth import USER, AuthComparison, Difference
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
-
-T = TypeVar("T", bound=Hashable)
 
 NAMED_MAX = 2  # roles of a user, or permissions of a role, that are named for each group of members
 TEXT_MAX = 120  # characters of a name or a permission
@@ -123,7 +120,7 @@ def _by_hash(state: ClusterState) -> list[list[MemberState]]:
     return sorted(compared.values(), key=len, reverse=True)
 
 
-def _groups(values: Mapping[str, T]) -> dict[T, str]:
+def _groups[T: Hashable](values: Mapping[str, T]) -> dict[T, str]:
     """Return each distinct value with the members that have it."""
     return {value: ", ".join([label for label, own in values.items() if own == value]) for value in values.values()}
 

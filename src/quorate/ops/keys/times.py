@@ -12,7 +12,6 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import TypeVar
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
@@ -22,8 +21,6 @@ from quorate.ops.probe.access import OPTIONAL_TIMEOUT_S, may_send_credentials
 from quorate.proto import TIMES_OF_MAX
 from quorate.proto.insight_pb2 import RevisionAtResponse, TimesOfResponse
 from quorate.proto.kv_pb2 import KeyValue
-
-Answer = TypeVar("Answer", RevisionAtResponse, TimesOfResponse)
 
 _LEASES = (b"/registry/leases/", b"/kubernetes.io/leases/")  # of Kubernetes and of OpenShift
 _CANDIDATES = 50  # how many of the most recently written leases to consider
@@ -91,7 +88,9 @@ async def _noted_times(client: Client, revisions: Sequence[int]) -> list[float |
     return [each / 1e9 if each else None for each in times]
 
 
-async def _ask_others(client: Client, own: Answer, request: Callable[[str], Awaitable[Answer]]) -> list[Answer]:
+async def _ask_others[Answer: (RevisionAtResponse, TimesOfResponse)](
+    client: Client, own: Answer, request: Callable[[str], Awaitable[Answer]]
+) -> list[Answer]:
     """Send a request to the client URLs of all members except the one that gave the response `own`.
 
     URLs that are unreachable from here, or that lead to another cluster, are ignored.

@@ -13,7 +13,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -21,8 +21,6 @@ from quorate.base.permissions import Grant, conflicts, grants_of
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.errors import ROLE_NOT_FOUND, UNAVAILABLE, USER_NOT_FOUND
-
-T = TypeVar("T")
 
 USER, ROLE = "user", "role"
 SUBJECT = "users and roles"  # begins the lines that say what was not checked
@@ -137,7 +135,7 @@ class _Comparer:
         failures = [f"{SUBJECT} of {', '.join(labels)}: {error}" for error, labels in self._failed.items()]
         return replace(self._found, unknown=[*failures, *dict.fromkeys(self._found.unknown)])
 
-    async def _ask(self, ask: Callable[[int, Client], Awaitable[T]]) -> dict[str, T]:
+    async def _ask[T](self, ask: Callable[[int, Client], Awaitable[T]]) -> dict[str, T]:
         """Ask all members concurrently, and return the responses by label."""
         asked = dict(self._members) if len(self._members) > 1 else {}
         outcomes = await asyncio.gather(*[ask(*each) for each in asked.values()], return_exceptions=True)

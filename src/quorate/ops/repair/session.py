@@ -5,7 +5,6 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from quorate.client import methods
 from quorate.client.aio import Client
@@ -20,8 +19,6 @@ from quorate.ops.probe.ports import accepts_connections
 from quorate.ops.probe.scrape import scrape_member
 from quorate.ops.repair.view import Node, RepairError, UnavailableError, View, reasons
 from quorate.proto import rpc_pb2 as pb
-
-Answer = TypeVar("Answer")
 
 POLL_S = 0.5
 _RECOVER = "If a majority is permanently lost, see `quorate recover --help`"
@@ -81,7 +78,7 @@ class Session:
             self._clients[endpoint] = self._access.client(endpoint)
         return self._clients[endpoint]
 
-    async def call(self, node: Node, method: Method[Answer], request: Message, timeout_s: float = 0) -> Answer:
+    async def call[Answer](self, node: Node, method: Method[Answer], request: Message, timeout_s: float = 0) -> Answer:
         """Send a request to one member, without retries. Raises EtcdError."""
         return await self.client(node.endpoint).channel.unary(method, request, timeout_s or None, node.endpoint)
 

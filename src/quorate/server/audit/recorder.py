@@ -13,7 +13,7 @@ Raft log, the file is of another history.
 """
 
 from collections.abc import Callable
-from typing import Final, ParamSpec
+from typing import Final
 
 from librt.strings import BytesWriter
 from mypy_extensions import mypyc_attr
@@ -35,8 +35,6 @@ from quorate.server.kv.writes import Change
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import ServerCall
-
-P = ParamSpec("P")
 
 FLUSH_NS: Final = 100 * MILLISECOND
 BATCH_BYTES: Final = 256 << 10
@@ -127,7 +125,7 @@ class Recorder:
 
     # -- Bugs
 
-    def run(self, call: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> None:
+    def run[**P](self, call: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> None:
         """Call a method of the recorder, and confine a bug in it."""
         try:
             call(*args, **kwargs)

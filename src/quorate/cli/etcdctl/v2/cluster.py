@@ -7,7 +7,6 @@ import os
 import socket
 import sys
 import time
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from quorate import errors
@@ -27,7 +26,6 @@ from quorate.proto import rpc_pb2 as pb
 DEFAULT = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 V2_TEXTS = {errors.PEER_URL_EXIST.text: "membership: peerURL exists"}  # v2's texts for some v3 errors
 PORTS = {"http": 80, "https": 443}
-Answer = TypeVar("Answer")
 
 
 class FailedError(ExitError):
@@ -79,7 +77,7 @@ class Cluster:
             raise UnavailableError([f"client: etcd member {self.endpoints[0]} has no leader"], True)
         return status.leader
 
-    def call(self, method: Method[Answer], request: Message) -> Answer:
+    def call[Answer](self, method: Method[Answer], request: Message) -> Answer:
         """Try the endpoints in order, and return the first response. Raises FailedError."""
         problems = []
         reached = False
@@ -103,7 +101,7 @@ class Cluster:
                 break
         raise UnavailableError(problems, reached)
 
-    def _ask(self, endpoint: str, method: Method[Answer], request: Message) -> Answer:
+    def _ask[Answer](self, endpoint: str, method: Method[Answer], request: Message) -> Answer:
         host, port = host_port(endpoint)
         open_socket((host, port), self.call_s).close()
         scheme = "https" if endpoint.startswith("https://") else "http"

@@ -3,7 +3,6 @@
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from quorate import errors
 from quorate.cli.framework.process import STOP_SIGNALS
@@ -15,10 +14,8 @@ from quorate.ops.probe.access import Access
 from quorate.ops.repair.session import Session
 from quorate.ops.repair.view import RepairError, UnavailableError
 
-Answer = TypeVar("Answer")
 
-
-def in_session(access: Access, work: Callable[[Session], Awaitable[Answer]]) -> Answer:
+def in_session[Answer](access: Access, work: Callable[[Session], Awaitable[Answer]]) -> Answer:
     """Run a coroutine with a session, and return its result. Raises ExitError."""
     received: list[int] = []
 

@@ -62,7 +62,7 @@ class Feed:
         """Return whether the client still uses the feed's connection. It fails over when a member stops responding."""
         return self._client.channel.present() is self._link
 
-    async def revisions(self) -> AsyncGenerator[Revisions, None]:
+    async def revisions(self) -> AsyncGenerator[Revisions]:
         """Iterate until the connection breaks. Raises CompactedError or another EtcdError."""
         while True:
             stream = await self._open()

@@ -3,7 +3,7 @@
 import heapq
 import marshal
 from collections.abc import Iterator
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from quorate.ops.backup.scratch import Scratch
 
@@ -11,10 +11,8 @@ RUN_BYTES: Final = 32 << 20  # sorted in memory
 CHUNK_BYTES: Final = 64 << 10  # of each run, in memory while the runs are merged
 ROW_BYTES: Final = 250  # the memory that a row needs apart from its content
 
-Row = TypeVar("Row", bound=tuple[Any, ...])
 
-
-class Sorter(Generic[Row]):
+class Sorter[Row: tuple[Any, ...]]:
     """Collects plain tuples, and iterates over them in ascending order. Methods raise ArchiveError."""
 
     def __init__(self, scratch: Scratch) -> None:
@@ -59,7 +57,7 @@ class Sorter(Generic[Row]):
             yield from marshal.loads(self._file.read(length))
 
 
-def _chunks(rows: list[Row]) -> list[bytes]:
+def _chunks[Row: tuple[Any, ...]](rows: list[Row]) -> list[bytes]:
     """Marshal rows, in several parts if they are much larger than the average."""
     chunk, half = marshal.dumps(rows), len(rows) // 2
     return [*_chunks(rows[:half]), *_chunks(rows[half:])] if half and len(chunk) > 4 * CHUNK_BYTES else [chunk]

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from quorate.interfaces import Disk, Done, Loop, NullLog, T, Timer
+from quorate.interfaces import Disk, Done, Loop, NullLog, Timer
 from quorate.membership.v2store import Membership
 from quorate.raft.types import NO_LIMIT
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
@@ -85,7 +85,7 @@ class _BlockingLoop(Loop):
         self._timers.append(_Timer(self.monotonic_ns() + delay_ns, call))
         return self._timers[-1]
 
-    def work(self, job: Callable[[], T], done: Done[T]) -> None:
+    def work[T](self, job: Callable[[], T], done: Done[T]) -> None:
         self.soon(lambda: done(job(), None))  # an error ends the replay
 
     def random_bits(self, bits: int) -> int:

@@ -4,13 +4,11 @@ IDs are hexadecimal strings, because many JSON tools round large numbers. Unknow
 """
 
 import json
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.membership.member import Member, hex_id, member_from_fields, parse_hex_id
 from quorate.ops.offline.recover.contents import Contents
 from quorate.ops.offline.recover.survivor import Damage, Survivor
-
-T = TypeVar("T")
 
 FORMAT: Final = "quorate-recover-report/1"
 MAX_BYTES: Final = 1 << 20
@@ -135,7 +133,7 @@ def _member(fields: Any) -> Member:
     return member_from_fields({**fields, "id": member_id, "isLearner": _field(fields, "isLearner", bool)})[0]
 
 
-def _field(fields: object, name: str, kind: type[T]) -> T:
+def _field[T](fields: object, name: str, kind: type[T]) -> T:
     if not isinstance(fields, dict) or name not in fields:
         raise ValueError(f'"{name}" is missing')
     value = fields[name]
