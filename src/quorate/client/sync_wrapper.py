@@ -9,7 +9,7 @@ For example:
 import sys
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
-from functools import cache, partial
+from functools import partial
 from inspect import get_annotations, isfunction, signature
 from types import TracebackType
 from typing import Any, Concatenate, Self
@@ -63,23 +63,15 @@ def copy_signature[Run](method: Callable[..., object], run: Run, result: object 
     """Give `run` the name, docstring and signature of `method`, with `result` as the return type if it is given.
 
     Unlike `functools.wraps`, this sets no `__wrapped__`, because frameworks would follow it and take `run` for a
-    coroutine function. Annotations are evaluated, because their names are not defined in the wrapper's module.
+    coroutine function.
     """
-    types = {name: _type(text, method.__module__) for name, text in get_annotations(method).items()}
+    known, types = signature(method), get_annotations(method)
     if result is not None:
         types["return"] = result
-    known = signature(method)
-    parameters = [each.replace(annotation=types.get(name, each.empty)) for name, each in known.parameters.items()]
     target: Any = run
     target.__name__, target.__doc__, target.__annotations__ = method.__name__, method.__doc__, types
-    target.__signature__ = known.replace(parameters=parameters, return_annotation=types["return"])
+    target.__signature__ = known.replace(return_annotation=types["return"])
     return run
-
-
-@cache
-def _type(text: str, module: str) -> object:
-    """Evaluate an annotation in its module. Cached, because most methods share a few annotations."""
-    return eval(text, vars(sys.modules[module]))
 
 
 def blocking[**P, Result](

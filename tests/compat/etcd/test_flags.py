@@ -4,6 +4,7 @@ import re
 import subprocess
 import sys
 from dataclasses import fields
+from typing import get_origin
 
 import pytest
 
@@ -72,11 +73,11 @@ def test_flag_sets_its_settings_field() -> None:
 
 @pytest.mark.parametrize("settings", [ServerConfig, MemberSettings])
 def test_defaults_have_the_types_of_their_fields(settings: type) -> None:
-    types = {each.name: each.type if isinstance(each.type, str) else each.type.__name__ for each in fields(settings)}
+    types = {each.name: get_origin(each.type) or each.type for each in fields(settings)}
     flags = flags_of(settings)
     assert len(flags) > 20
     for name, flag in flags.items():
-        assert types[name].partition("[")[0] == type(flag.value).__name__, name
+        assert types[name] is type(flag.value), name
 
 
 def test_environment_variable_name_is_derived_from_flag_name() -> None:

@@ -30,7 +30,8 @@ def methods(name: str) -> Iterator[tuple[str, inspect.Signature, bool]]:
 def test_blocking_and_asyncio_methods_have_same_parameters(name: str) -> None:
     blocking = {each: signature for each, signature, _ in methods(f"Blocking{name}")}
     for each, signature, is_call in methods(name):
-        assert blocking.pop(each).parameters == signature.parameters
+        # As text, because each generic function has type variables of its own.
+        assert repr(blocking.pop(each).parameters) == repr(signature.parameters)
         assert not is_call or each in WITHOUT_TIMEOUT or "timeout_s" in signature.parameters, each
     assert not blocking
 

@@ -27,7 +27,7 @@ def clone(request):
 @pytest.mark.parametrize("kind", ERRORS)
 def test_public_error_keeps_its_type_text_and_attributes(kind, clone):
     annotations = inspect.get_annotations(kind.__init__).items()
-    error = kind(*[{"int": 7, "bool": True}.get(hint, "text") for name, hint in annotations if name != "return"])
+    error = kind(*[{int: 7, bool: True}.get(hint, "text") for name, hint in annotations if name != "return"])
     error.add_note("a note")
     found = clone(error)
     assert (type(found), str(found), vars(found)) == (kind, str(error), vars(error))
