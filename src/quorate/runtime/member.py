@@ -5,7 +5,6 @@ To embed a member, give `Member` its own loop, or use `MemberThread` (runtime.em
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from importlib import import_module
 from typing import Final
 
 from quorate.interfaces import Disk
@@ -81,10 +80,3 @@ class Member:
             then()
 
         self._assembly.stop(stopped)
-
-
-def __getattr__(name: str) -> object:
-    """Keep the released name `MemberThread` importable. It is loaded on demand, because its module imports this one."""
-    if name == "MemberThread":
-        return import_module("quorate.runtime.embedded").MemberThread
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

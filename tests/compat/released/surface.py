@@ -4,8 +4,8 @@
     python -m tests.compat.released.surface --write    update surface.txt (`make api-listing`); refuses breaking changes
 
 A line is `NAME: WORD ...`. The words of a function are its parameters: `name=` has a default, and those after `*` are
-keyword-only. Only what Quorate's own source defines is listed, so the result is the same on every Python version. Run
-it with src on PYTHONPATH, because compiled classes have no signatures.
+keyword-only. Only what Quorate's own source defines is listed. Run it with
+src on PYTHONPATH, because compiled classes have no signatures.
 """
 
 import ast
@@ -25,7 +25,7 @@ MODULES = [
 ]  # fmt: skip
 # These names are public because they are documented, although the rest of their modules is internal.
 NAMES = [
-    "quorate.runtime.embedded.MemberThread", "quorate.runtime.member.Member", "quorate.runtime.member.MemberThread",
+    "quorate.runtime.embedded.MemberThread", "quorate.runtime.member.Member",
     "quorate.runtime.settings.MemberSettings",
 ]  # fmt: skip
 PROTOCOLS = {"__enter__", "__aenter__", "__iter__", "__aiter__"}
