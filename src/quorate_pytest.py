@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # pytest would resolve lazy imports while it looks for fixtures
     from quorate.client import BlockingClient
     from quorate.testing import EmbeddedCluster, EmbeddedMember
 

@@ -10,6 +10,15 @@ import `quorate`, which refuses to load until then.
 
 import os
 import sys
+lazy import csv
+lazy import hashlib
+lazy import shutil
+lazy from base64 import urlsafe_b64encode
+lazy from glob import escape
+lazy from pathlib import Path
+lazy from runpy import run_path
+lazy from shlex import join
+lazy from subprocess import list2cmdline
 
 _NAMES = ("quorate", "quorate_client", "quorate_etcd")
 
@@ -18,9 +27,6 @@ def refuse_mixed_files(site: str) -> None:
     """Raise ImportError if the package in this site-packages folder was installed over another distribution."""
     current, others = _distributions(site)
     if others:
-        from shlex import join
-        from subprocess import list2cmdline
-
         # Without -I, the subpackage `http` would shadow the standard library.
         command = (list2cmdline if sys.platform == "win32" else join)([sys.executable, "-I", __file__])
         has_server = any(each.startswith("quorate_etcd-") for each in current)
@@ -42,8 +48,6 @@ def _distributions(site: str) -> tuple[list[str], list[str]]:
     # The server and the client of one version have identical files.
     if len({(name == "quorate", version) for name, version in found.values()}) < 2:
         return list(found), []
-    from runpy import run_path
-
     running = run_path(os.path.join(site, "quorate", "version.py"))["VERSION"]
     current = {name: entry for entry, (name, version) in found.items() if name != "quorate" and version == running}
     # `pip install --target --upgrade` replaces the whole package, but leaves the .dist-info of its previous version.
@@ -56,12 +60,6 @@ def _titles(distributions: list[str]) -> str:
 
 def _remove_others(site: str) -> None:
     """Uninstall the overwritten distributions, except for the files that now belong to this version."""
-    import csv
-    import hashlib
-    import shutil
-    from base64 import urlsafe_b64encode
-    from glob import escape
-    from pathlib import Path
 
     def files(distribution: str) -> dict[Path, str]:
         with open(Path(site, distribution, "RECORD"), encoding="utf-8", newline="") as record:

@@ -6,8 +6,8 @@ freezegun also replaces every module attribute that refers to one of them. So th
 """
 
 import time
-
-from quorate._typing import Any, Callable
+lazy from collections.abc import Callable
+lazy from typing import Any
 
 _spec: Any = time.__spec__
 _time = _spec.loader.create_module(_spec)

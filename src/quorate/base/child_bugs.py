@@ -9,12 +9,10 @@ import os
 import sys
 import threading
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from asyncio import Task
 
 from quorate.base.bugs import BugLog
-
-if TYPE_CHECKING:
-    from asyncio import Task
 
 STACK_MAX: Final = 12_000  # characters, so that the record fits the longest line that a member reads
 

@@ -14,13 +14,13 @@ import os
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
-from quorate.base.addresses import Address, parse_address
+lazy from dns.exception import DNSException, Timeout
+lazy from dns.resolver import NXDOMAIN, Answer, NoAnswer, NoResolverConfiguration, Resolver
 
-if TYPE_CHECKING:
-    from dns.resolver import Answer, Resolver
+from quorate.base.addresses import Address, parse_address
 
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
 HOSTS_FILE: Final = "/etc/hosts"
@@ -132,27 +132,22 @@ class Names:
         return _names_in_hosts_file(ip) or [str(each) for each in self._query(f"{ip.reverse_pointer}.", "PTR")]
 
     def _query(self, name: str, kind: str) -> Answer:
-        import dns.exception
-        import dns.resolver
-
         resolver, where = self._resolver()
         # Go tries the next name after any failure, but dnspython only after NXDOMAIN.
         for each in _names_to_try(name, resolver):
             try:
                 return resolver.resolve(each, kind)
-            except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
+            except NXDOMAIN, NoAnswer:
                 reason = "no such host"
-            except dns.exception.Timeout:
+            except Timeout:
                 reason = "i/o timeout"
-            except dns.exception.DNSException:
+            except DNSException:
                 reason = "server misbehaving"
         raise LookupFailedError(f"lookup {name}{where}: {reason}")
 
     def _resolver(self) -> tuple[Resolver, str]:
         """Return the resolver, and its server's address as a suffix for error messages."""
-        import dns.resolver
-
-        resolver = dns.resolver.Resolver(configure=False)
+        resolver = Resolver(configure=False)
         if self.nameserver:
             host, _, port = self.nameserver.rpartition(":")
             resolver.nameservers = [host.strip("[]")]
@@ -161,7 +156,7 @@ class Names:
             try:
                 with open(RESOLV_CONF, errors="replace") as file:
                     resolver.read_resolv_conf(io.StringIO("".join(filter(_is_usable, file))))
-            except OSError, dns.resolver.NoResolverConfiguration:
+            except OSError, NoResolverConfiguration:
                 resolver.nameservers = ["127.0.0.1"]
         resolver.timeout = QUERY_TIMEOUT_S
         resolver.lifetime = LOOKUP_TIMEOUT_S

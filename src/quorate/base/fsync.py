@@ -3,8 +3,7 @@
 import errno
 import os
 from contextlib import suppress
-
-from quorate._typing import Final
+lazy from typing import Final
 
 try:
     import fcntl

@@ -10,7 +10,11 @@ escape, as in Python's command-line arguments.
 The protobuf text format (server.logs.prototext) looks similar, but uses octal escapes.
 """
 
-from quorate._typing import Final, Iterable
+lazy import json
+lazy import re
+lazy from collections.abc import Iterable
+lazy from typing import Final
+
 from quorate.base.units import HOUR, MICROSECOND, MILLISECOND, MINUTE, SECOND
 
 SPACES: Final = (
@@ -110,8 +114,6 @@ def scan_quoted(text: str) -> tuple[bytes, str] | None:
 
 def to_json(value: object) -> str:
     """Encode a value as Go's encoding/json does. Dicts keep their order."""
-    import json
-
     return json.dumps(value, ensure_ascii=False, separators=(",", ":")).translate(_JSON_ESCAPES)
 
 
@@ -154,8 +156,6 @@ def parse_duration(text: str, days: bool = False, max_ns: int = _MAX_DURATION_NS
         return 0
     if not rest:
         raise problem
-    import re
-
     part_of = re.compile(r"(\d*)(?:\.(\d*))?([^\d.]+)")
     total, position = 0, 0
     while position < len(rest):

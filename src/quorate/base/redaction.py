@@ -1,6 +1,6 @@
 """Removes credentials from flags, for the log and the debug routes."""
 
-from quorate._typing import Sequence
+lazy from collections.abc import Sequence
 
 REDACTED = "[redacted]"
 

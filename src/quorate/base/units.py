@@ -1,6 +1,6 @@
 """Time units, and sizes in etcd's human-readable format. Durations are integer nanoseconds throughout the code."""
 
-from quorate._typing import Final
+lazy from typing import Final
 
 MICROSECOND: Final = 1_000
 MILLISECOND: Final = 1_000_000

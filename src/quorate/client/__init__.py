@@ -13,46 +13,43 @@ Reading order:
 Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
 """
 
-from quorate._typing import TYPE_CHECKING, import_module
-
-if TYPE_CHECKING:
-    from quorate.client.aio import Client
-    from quorate.client.blocking import (
-        BlockingBarrier,
-        BlockingClient,
-        BlockingElection,
-        BlockingLease,
-        BlockingLock,
-        BlockingMirror,
-        BlockingScan,
-        BlockingTransaction,
-        BlockingTransactions,
-        BlockingWatcher,
-    )
-    from quorate.client.errors import (
-        ClosedError,
-        CompactedError,
-        DeadlineError,
-        EtcdError,
-        LeaseLostError,
-        NoLeaderError,
-        PermissionDeniedError,
-        RestoredError,
-        SnapshotError,
-    )
-    from quorate.client.lease import Lease
-    from quorate.client.mirror import Mirror
-    from quorate.client.recipes import (
-        Barrier,
-        Election,
-        Lock,
-        Transaction,
-        Transactions,
-    )
-    from quorate.client.scan import Scan
-    from quorate.client.target import TlsOptions
-    from quorate.client.watch import WatchBatch, Watcher
-    from quorate.proto.kv_pb2 import Event, KeyValue
+lazy from quorate.client.aio import Client
+lazy from quorate.client.blocking import (
+    BlockingBarrier,
+    BlockingClient,
+    BlockingElection,
+    BlockingLease,
+    BlockingLock,
+    BlockingMirror,
+    BlockingScan,
+    BlockingTransaction,
+    BlockingTransactions,
+    BlockingWatcher,
+)
+lazy from quorate.client.errors import (
+    ClosedError,
+    CompactedError,
+    DeadlineError,
+    EtcdError,
+    LeaseLostError,
+    NoLeaderError,
+    PermissionDeniedError,
+    RestoredError,
+    SnapshotError,
+)
+lazy from quorate.client.lease import Lease
+lazy from quorate.client.mirror import Mirror
+lazy from quorate.client.recipes import (
+    Barrier,
+    Election,
+    Lock,
+    Transaction,
+    Transactions,
+)
+lazy from quorate.client.scan import Scan
+lazy from quorate.client.target import TlsOptions
+lazy from quorate.client.watch import WatchBatch, Watcher
+lazy from quorate.proto.kv_pb2 import Event, KeyValue
 
 __all__ = [
     "Barrier",
@@ -89,18 +86,3 @@ __all__ = [
     "WatchBatch",
     "Watcher",
 ]
-
-
-# together they hold every public name; cheapest first
-_MODULES = ("errors", "target", "watch", "recipes", "aio", "blocking")
-
-
-def __getattr__(name: str) -> object:
-    for module in _MODULES if name in __all__ else ():
-        try:
-            found = getattr(import_module(f"{__name__}.{module}"), name, None)
-        except AttributeError as error:  # `from ... import` would discard it, and report a missing name
-            raise ImportError(f"cannot import {__name__}.{module}: {error}") from error
-        if found is not None:
-            return found
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

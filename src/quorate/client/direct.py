@@ -11,8 +11,10 @@ This module does not retry. `DirectCall.unprocessed` tells the caller whether a 
 import _socket
 import select
 import time
+lazy import socket
+lazy import ssl
 
-from quorate._typing import TYPE_CHECKING, deque
+from quorate._typing import deque
 from quorate.client.errors import GreetingError
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
@@ -21,12 +23,7 @@ from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import Field
-
-if TYPE_CHECKING:
-    import ssl
-
-    from quorate.client.method import Message, Method
-
+lazy from quorate.client.method import Message, Method
 
 READ_BYTES = 256 << 10
 TICK_S = 0.5
@@ -146,8 +143,6 @@ def _open(target: Target, tls: TlsOptions | None, timeout_s: float) -> _socket.s
     sock = _connected(target, timeout_s)
     if not target.tls:
         return sock
-    import socket
-
     full = socket.socket(fileno=sock.detach())
     full.settimeout(timeout_s)
     options = tls if tls is not None else TlsOptions()

@@ -1,12 +1,14 @@
 """Encodes etcdctl's most frequent calls without protobuf, whose import takes longer than `etcdctl get`."""
 
-from quorate._typing import TYPE_CHECKING, Any, Callable, Final, SimpleNamespace
+from types import SimpleNamespace
+lazy from collections.abc import Callable
+lazy from typing import Any, Final
+
 from quorate.base.protowire import FieldScanner, bytes_field, message_field, varint_field
+lazy from quorate.client.method import Method
+lazy from quorate.proto.rpc_pb2 import RangeResponse
 
-if TYPE_CHECKING:
-    from quorate.client.method import Method
-
-    Schema = dict[str, Any]
+type Schema = dict[str, Any]
 
 LARGE_BYTES: Final = 1 << 16  # for larger responses, importing protobuf pays off
 
@@ -82,8 +84,6 @@ def _decode(schema: Schema, data: bytes, start: int = 0, end: int = -1) -> Simpl
 
 def _range(data: bytes) -> Any:
     if len(data) > LARGE_BYTES:
-        from quorate.proto.rpc_pb2 import RangeResponse
-
         return RangeResponse.FromString(data)
     return _decode(RANGE_RESPONSE, data)
 

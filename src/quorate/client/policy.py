@@ -5,9 +5,9 @@ stopped responding. The callers dial, send and sleep. etcdctl imports this modul
 """
 
 import time
+lazy from typing import Any
 
 from quorate import errors
-from quorate._typing import Any
 from quorate.client.errors import Unprocessed
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits

@@ -16,6 +16,7 @@ from quorate.ops.doctor.backup import Progress, continuous_backup, list_archive,
 from quorate.ops.doctor.checks import run_checks
 from quorate.ops.probe.cluster import asks_for_users
 from quorate.ops.probe.state import ArchiveListing, ClusterState
+lazy from quorate.ops.backup.store import open_store
 
 FRESH_S = 5.0  # how long the cluster's state, a listing and a user's permission are cached
 FRESH_FACTOR = 10  # a slow listing is cached for this multiple of the time that it took
@@ -82,8 +83,6 @@ class Backups:
         return listing.result() if listing.done() else None
 
     def _read(self) -> ArchiveListing:
-        from quorate.ops.backup.store import open_store
-
         begun_s = time.monotonic()
         try:
             listing = list_archive(open_store(self._url))

@@ -18,6 +18,7 @@ from quorate.console.security import Sessions, Unauthenticated
 from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
 from quorate.tls.policy import TlsPolicy
+lazy from quorate.tls.pem import KeyPair, read_file
 
 SHUTDOWN_GRACE_S = 1  # grace period for open requests at shutdown
 UNAUTHENTICATED_MAX, BACKLOG = 200, 100  # connections; together they fit in the usual limit of 1024 file descriptors
@@ -74,8 +75,6 @@ class Site:
 
     def tls_context(self) -> ssl.SSLContext:
         """Load the certificate and key into a new context. Raises OSError or TlsError."""
-        from quorate.tls.pem import KeyPair, read_file
-
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         if self.tls_policy:
             self.tls_policy.apply(context)

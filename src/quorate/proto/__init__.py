@@ -6,7 +6,8 @@ insight.proto (Quorate's diagnostics API). `pool` holds the descriptor pool, and
 protobuf versions. `tools/gen_proto.py` regenerates the *_pb2 modules; `make lint` fails when they are stale.
 """
 
-from quorate._typing import Final
+lazy from typing import Final
+
 from quorate.sched import limits
 
 TIMES_OF_MAX: Final = limits.TIMES_OF_MAX

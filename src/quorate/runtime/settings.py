@@ -4,30 +4,28 @@ The `etcd` command fills them from flags, the environment or a file. A program t
 
     MemberSettings(ServerConfig(name="a", data_dir="/tmp/a"), listen_client_urls=parse_urls(["http://127.0.0.1:2379"]))
 
-The flag table imports this module on every start, even for --help, so slow imports are deferred.
+The flag table imports this module on every start, even for --help, so slow imports are lazy. A dataclass
+evaluates the annotations of its fields, so those that name a lazy import are quoted.
 """
 
 import ipaddress
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from quorate.base.flag import flag
 from quorate.base.units import HOUR, SECOND
 from quorate.base.urls import Url, parse_urls
 from quorate.sched.limits import STREAMS_BASE
 from quorate.server.shared.config import ServerConfig
-
-if TYPE_CHECKING:
-    from quorate.runtime.tls.info import TlsInfo
-    from quorate.runtime.tracing import TracingSettings
-    from quorate.server.boot.join import Registry
+lazy from quorate.runtime.disk import OsDisk
+lazy from quorate.runtime.tls.info import TlsInfo
+lazy from quorate.runtime.tracing import TracingSettings
+lazy from quorate.server.boot.join import Registry
+lazy from quorate.storage.wal import has_segments
 
 
 def _no_tls() -> TlsInfo:
-    from quorate.runtime.tls.info import TlsInfo
-
     return TlsInfo()
 
 
@@ -64,7 +62,7 @@ class MemberSettings:
 
     srv_domain: str = flag("discovery-srv", "string", "", "DNS srv domain used to bootstrap the cluster.")
     srv_name: str = flag("discovery-srv-name", "string", "", "Suffix to the dns srv name queried when bootstrapping.")
-    registry: Registry | None = None
+    registry: "Registry | None" = None  # noqa: UP037
     """A discovery service that provides the initial members, instead of `initial_cluster`."""
 
     initial_cluster_token: str = flag("initial-cluster-token", "string", "etcd-cluster",
@@ -136,7 +134,7 @@ class MemberSettings:
         old="experimental-warning-unary-request-duration")
     """0 means 300 ms."""
 
-    tracing: TracingSettings | None = None
+    tracing: "TracingSettings | None" = None  # noqa: UP037
 
     backup_url: str = flag("backup-url", "string", "",
         "Back up continuously to this archive: a directory, s3://, gs:// or az://. Set the same URL on all members.")
@@ -163,10 +161,10 @@ class MemberSettings:
     audit_log_rules: str = flag("audit-log-rules", "string", "",
         "Rules that select audit records, such as 'skip prefix=/events/; skip user=monitor method=Put,Txn'.")
 
-    client_tls: TlsInfo = field(default_factory=_no_tls)
+    client_tls: "TlsInfo" = field(default_factory=_no_tls)  # noqa: UP037
     """For the client and metrics listeners."""
 
-    peer_tls: TlsInfo = field(default_factory=_no_tls)
+    peer_tls: "TlsInfo" = field(default_factory=_no_tls)  # noqa: UP037
     auto_tls: bool = flag("auto-tls", "bool", False, "Client TLS using generated certificates.")
     peer_auto_tls: bool = flag("peer-auto-tls", "bool", False,
         "Peer TLS using self-generated certificates if --peer-key-file and --peer-cert-file are not provided.")
@@ -216,9 +214,6 @@ def has_identity_without_recipient(settings: MemberSettings) -> bool:
 
 def member_has_data(settings: MemberSettings) -> bool:
     """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
-    from quorate.runtime.disk import OsDisk
-    from quorate.storage.wal import has_segments
-
     with suppress(OSError):
         return os.path.isdir(settings.server.member_dir) and has_segments(OsDisk(), settings.server.wal_dir)
     return False

@@ -6,10 +6,8 @@ The kernel delivers a signal to PID 1 only if it has a handler, so the default a
 import os
 import signal
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+from typing import Final
+lazy from asyncio import AbstractEventLoop
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from quorate.tls import TlsError
 from quorate.tls._serialization import load_der_private_key, load_der_public_key
@@ -155,8 +156,6 @@ class KeyPair:
         The paths name pipes that hold what was checked, as clean PEM. The original files are used where /dev/fd does
         not exist, or if the chain does not fit into a pipe.
         """
-        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
         key = self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         self._load(loader, key, cert_file, key_file)
 

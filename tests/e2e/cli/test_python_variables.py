@@ -9,7 +9,7 @@ import pytest
 from tests.e2e.cli.commands import run
 from tests.support.oracle import ROOT, Member
 
-pytestmark = pytest.mark.expect_errors("ImportError: for another program")
+pytestmark = pytest.mark.expect_errors("ImportError: for another program", "ImportError: lazy import of")
 
 SCRIPTS = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
 
@@ -25,7 +25,7 @@ def test_command_names_the_variable_if_its_first_import_fails(name: str, tmp_pat
         code = "from {0} import {1}; {1}()".format(*SCRIPTS[name].split(":"))
     else:
         code = (ROOT / "packaging" / name).read_text()
-    status, _, stderr = run(sys.executable, "-S", "-c", code, "--help", env=path_with_broken("__future__", tmp_path))
+    status, _, stderr = run(sys.executable, "-S", "-c", code, "--help", env=path_with_broken("types", tmp_path))
     assert status == 1
     assert f"PYTHONPATH={tmp_path}" in stderr.splitlines()[-1]
 

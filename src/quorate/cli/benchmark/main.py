@@ -5,6 +5,8 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import NoReturn
 
+lazy import uvloop
+
 from quorate.cli.benchmark.commands import ROOT
 from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError
 from quorate.cli.benchmark.pool import Pool
@@ -27,8 +29,6 @@ class Benchmark(Program):
 
     def start(self, command: Command, context: Context) -> None:
         """Run a benchmark on a new event loop."""
-        import uvloop
-
         try:
             context.pool = self.make_pool(context)
             with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

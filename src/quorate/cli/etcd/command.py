@@ -7,7 +7,7 @@ Exit status:
     2         a flag cannot be parsed, or the running member hit any other fatal error
     143, 130  after SIGTERM or SIGINT, which is raised again once the member has stopped (0 for PID 1)
 
-Imports are deferred, so that --version and an invalid setting return quickly.
+Imports are lazy, so that --version and an invalid setting return quickly.
 
 Source: etcd's server/etcdmain/{main,etcd,config}.go.
 """
@@ -16,7 +16,7 @@ import gc
 import os
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 from quorate.base.redaction import without_secrets
 from quorate.cli.etcd.process_title import drop_interpreter
@@ -31,11 +31,21 @@ from quorate.cli.framework.flags import (
 from quorate.cli.framework.process import prepare
 from quorate.runtime.signals import exit_on_signals
 from quorate.version import ETCD_VERSION, VERSION
-
-if TYPE_CHECKING:
-    from quorate.cli.etcd.values import Values
-    from quorate.runtime.log.zap import ZapLog
-    from quorate.runtime.settings import MemberSettings
+lazy from quorate.base.gotext import FlagValueError, quote
+lazy from quorate.cli.etcd import help as help_text
+lazy from quorate.cli.etcd.backup import restore_if_empty
+lazy from quorate.cli.etcd.configfile import read_config_file
+lazy from quorate.cli.etcd.flags import FLAGS, OWN, definitions
+lazy from quorate.cli.etcd.logger import build_log
+lazy from quorate.cli.etcd.proxies.commands import PROXIES
+lazy from quorate.cli.etcd.settings import NO_ADVERTISED, resolve
+lazy from quorate.cli.etcd.values import SettingError, Values, check_spellings, effective_gates, warn_deprecated
+lazy from quorate.cli.framework.program import ERROR, ExitError
+lazy from quorate.runtime.log.zap import ZapLog, install
+lazy from quorate.runtime.process import serve
+lazy from quorate.runtime.settings import MemberSettings
+lazy from quorate.runtime.startup.probes import Probes
+lazy from quorate.server.shared.state import ServingState
 
 _MAIN: Final = "etcdmain/etcd.go"
 _CONFIG: Final = "etcdmain/config.go"
@@ -69,28 +79,20 @@ def run(argv: Sequence[str]) -> int:
     """Run the command line `argv`, whose first element is the program name, and return the exit status."""
     _use_utf8()
     if len(argv) > 1 and argv[1] in ("gateway", "grpc-proxy"):
-        from quorate.cli.etcd.proxies.commands import PROXIES
-
         return PROXIES.run(argv[1:])
     if argv[1:] == ["--version"]:
         print_version()
         return 0
     gc.set_threshold(_STARTUP_GC_THRESHOLD)
-    from quorate.cli.etcd.flags import definitions
-
     flags = GoFlagSet(definitions())
     try:
         flags.parse(argv[1:])
     except HelpRequestedError:
-        from quorate.cli.etcd.help import FLAGS, USAGE
-
-        print(USAGE, file=sys.stderr)
-        print(FLAGS)
+        print(help_text.USAGE, file=sys.stderr)
+        print(help_text.FLAGS)
         return 0
     except UsageError as error:
-        from quorate.cli.etcd.help import USAGE
-
-        print(f"{error}\n{USAGE}", file=sys.stderr)
+        print(f"{error}\n{help_text.USAGE}", file=sys.stderr)
         return 2
     if not flags.args and flags.values.get("version"):
         print_version()
@@ -115,13 +117,6 @@ def print_version() -> None:
 
 
 def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
-    from quorate.base.gotext import FlagValueError
-    from quorate.cli.etcd.logger import build_log
-    from quorate.cli.etcd.settings import NO_ADVERTISED, resolve
-    from quorate.cli.etcd.values import SettingError, check_spellings, effective_gates, warn_deprecated
-    from quorate.cli.framework.program import ExitError
-    from quorate.runtime.log.zap import ZapLog, install
-
     early = ZapLog()
     early.stop_blocking()
     install(early)
@@ -130,8 +125,6 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
     problem = ""
     try:
         if flags.args:
-            from quorate.base.gotext import quote
-
             raise SettingError(f"{quote(flags.args[0])} is not a valid flag")
         values = _values(flags, early)
         gates = effective_gates(values)
@@ -161,11 +154,6 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
 
 
 def _run_member(settings: MemberSettings, log: ZapLog) -> int:
-    from quorate.cli.etcd.backup import restore_if_empty
-    from quorate.runtime.process import serve
-    from quorate.runtime.startup.probes import Probes
-    from quorate.server.shared.state import ServingState
-
     if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.initial_root_password_file:
         log.warn(
             _CONFIG,
@@ -183,8 +171,6 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
 
 def _warn_ignored_variables(log: ZapLog) -> None:
     """Name the variables of Quorate's own settings, which --config-file overrides. A value may be a secret."""
-    from quorate.cli.etcd.flags import FLAGS, OWN
-
     for name, flag in FLAGS.items():
         if flag.section == OWN and os.environ.get(variable := variable_of(name)):
             log.warn(_CONFIG, IGNORED_VARIABLE, variable_name=variable, config_file_key=name)
@@ -192,13 +178,8 @@ def _warn_ignored_variables(log: ZapLog) -> None:
 
 def _values(flags: GoFlagSet, log: ZapLog) -> Values:
     """Return the settings of the file, or else of flags and environment."""
-    from quorate.cli.etcd.values import SettingError, Values
-    from quorate.cli.framework.program import ERROR, ExitError
-
     path = flags.values.get("config-file") or os.environ.get("ETCD_CONFIG_FILE", "")
     if path:
-        from quorate.cli.etcd.configfile import read_config_file
-
         assert isinstance(path, str), path
         given, keys = read_config_file(path)
         values = Values(given, keys | set(given), from_file=True)

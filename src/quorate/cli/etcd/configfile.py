@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal
 from typing import Final
+lazy from difflib import get_close_matches
 
 from quorate.base.flag import Flag
 from quorate.base.gotext import FlagValueError, quote
@@ -112,8 +113,6 @@ def _entries(section: Node, path: str) -> Iterator[tuple[str, Node]]:
 
 def _unknown(key: str) -> str:
     """Return the warning for an unknown key, with the nearest known key."""
-    from difflib import get_close_matches
-
     key = key.partition(":")[0].partition("=")[0]  # {password:secret} is one key, and the secret must not be logged
     warning = f"unknown key {quote(key.replace(' ', '.'))} in the config file is ignored"
     last = key.rpartition(" ")[2].removeprefix("etcd_").replace("_", "-").lstrip("-")

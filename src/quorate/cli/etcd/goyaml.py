@@ -13,13 +13,12 @@ import math
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import yaml
 
 from quorate.base.gotext import FlagValueError
 from quorate.cli.framework.flags import parse_int64, parse_uint64
-
-if TYPE_CHECKING:
-    import yaml  # imported late: most members start without a config file
 
 
 class YamlError(Exception):
@@ -55,8 +54,6 @@ _MARKERS: Final = re.compile("[e\x1b]\U0010fffd")
 
 def load(data: bytes) -> Node:
     """Return the first document. Keys of mappings are returned as written. Raises YamlError."""
-    import yaml
-
     if not data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         data = data.replace(b"\\'", f"\\{_MARKER}'".encode())
     events = yaml.parse(data, getattr(yaml, "CBaseLoader", yaml.BaseLoader))
@@ -85,8 +82,6 @@ def _invisible_cause(data: bytes) -> str:
 
 def _node(event: yaml.Event, events: Iterator[yaml.Event], anchors: dict[str, Node]) -> Node:
     """Return the node that begins with `event`. An alias shares its anchor's node, so it costs no memory."""
-    import yaml
-
     assert isinstance(event, yaml.NodeEvent), event
     node: Node
     if isinstance(event, yaml.AliasEvent):
@@ -105,8 +100,6 @@ def _node(event: yaml.Event, events: Iterator[yaml.Event], anchors: dict[str, No
 
 
 def _children(events: Iterator[yaml.Event]) -> Iterator[yaml.Event]:
-    import yaml
-
     while not isinstance(event := next(events), yaml.CollectionEndEvent):
         yield event
 

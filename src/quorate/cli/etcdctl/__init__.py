@@ -7,6 +7,6 @@ Reading order:
 - The commands: `kv`, `txn`, `watch`, `lease`, `lock`, `member`, `endpoint`, `health`, `maintenance`, `auth`, `user`,
   `snapshot`, `offline`, `mirror` and `check`; `timespec` (`get --at`); `v2` (ETCDCTL_API=2).
 
-Modules are imported late, because imports take most of the time of `etcdctl get`. To add a command, declare it in
+Modules are imported lazily, because imports take most of the time of `etcdctl get`. To add a command, declare it in
 `commands` and write a function that takes the context.
 """

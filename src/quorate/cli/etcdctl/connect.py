@@ -9,6 +9,12 @@ from quorate.cli.framework.program import BAD_ARGS, BAD_CONNECTION, ERROR, Conte
 from quorate.client.policy import KEEPALIVE_NS, client_limits
 from quorate.client.target import TlsOptions
 from quorate.errors import path_error
+lazy from quorate.base.dns import LookupFailedError
+lazy from quorate.base.redaction import redact
+lazy from quorate.cli.framework.terminal import name_and_password
+lazy from quorate.cli.srv import look_up
+lazy from quorate.tls import TlsError
+lazy from quorate.tls.pem import KeyPair, certificates_in, read_file
 
 PREFIX = "ETCDCTL_"
 CONNECT_S = 20  # for one attempt, as in gRPC, when --dial-timeout sets no limit
@@ -31,8 +37,6 @@ def apply_environment(context: Context) -> None:
             text = f"{name}={text}"
             client_log().warn("flags/flag.go:94", "unrecognized environment variable", environment_variable=text)
     if context.on("debug"):
-        from quorate.base.redaction import redact
-
         for name, flag in sorted(flags.items()):
             sys.stderr.write(f"{variable_of(name, PREFIX)}={redact(name, flag.show(context.value(name)))}\n")
 
@@ -42,9 +46,6 @@ def discovered(domain: str, service_name: str, insecure: bool) -> list[str]:
 
     Raises ExitError.
     """
-    from quorate.base.dns import LookupFailedError
-    from quorate.cli.srv import look_up
-
     try:
         urls = [each.url for each in look_up(domain, service_name)]
     except LookupFailedError as error:
@@ -84,9 +85,6 @@ def _check_files(cacert: str, cert: str, key: str) -> None:
 
     The result is not kept: each connection reads the files again, so that a long watch uses a renewed certificate.
     """
-    from quorate.tls import TlsError
-    from quorate.tls.pem import KeyPair, certificates_in, read_file
-
     try:
         if cacert and not certificates_in(read_file(cacert)):
             raise TlsError(f"no certificates in {cacert}")
@@ -102,8 +100,6 @@ def credentials(flags: FlagSet, side: str = "") -> tuple[str, str]:
     """Return the user name and password from the flags, prompting once for a missing password."""
     user, password = flags.text(f"{side}user"), flags.text(f"{side}password")
     if user and not password:
-        from quorate.cli.framework.terminal import name_and_password
-
         user, password = name_and_password(user, "Destination Password: " if side else "Password: ")
         flags.values.update({f"{side}user": user, f"{side}password": password})
     return user, password

@@ -4,16 +4,19 @@ The environment, the TLS files and the output format are read when the command f
 has checked its arguments. This way, errors are reported in the same order as upstream's.
 """
 
-from quorate._typing import TYPE_CHECKING, Any, Sequence, import_module
+lazy from collections.abc import Sequence
+lazy from importlib import import_module
+lazy from typing import Any
+
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError
 from quorate.cli.framework.program import Context as BaseContext
-
-if TYPE_CHECKING:
-    from quorate.cli.etcdctl.printers import Printer
-    from quorate.cli.etcdctl.session import Session
-    from quorate.client.method import Message, Method
-
+lazy from quorate.cli.etcdctl.connect import apply_environment, discovered, open_session
+lazy from quorate.cli.etcdctl.printers import Printer
+lazy from quorate.cli.etcdctl.session import CallError, Session
+lazy from quorate.client import kv_codec, methods
+lazy from quorate.client.method import Message, Method
+lazy from quorate.proto import rpc_pb2 as pb
 
 FORMATS = {
     "simple": "simple:SimplePrinter",
@@ -48,8 +51,6 @@ class Context(BaseContext):
         """Return the endpoints from the SRV records of --discovery-srv, or else --endpoints. Raises ExitError."""
         if not self._endpoints:
             if domain := self.text("discovery-srv"):
-                from quorate.cli.etcdctl.connect import discovered
-
                 self._endpoints = discovered(domain, self.text("discovery-srv-name"), self.on("insecure-discovery"))
             # An environment file may leave quotes around the whole list, which makes it one CSV field.
             self._endpoints = self._endpoints or [
@@ -64,9 +65,6 @@ class Context(BaseContext):
         self.prepare()
         if not self.on("cluster"):
             return self.endpoints()
-        from quorate.client import methods
-        from quorate.proto import rpc_pb2 as pb
-
         failure = "failed to fetch endpoints from etcd cluster member list: {}"
         answer = self.call(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True), wrap=failure)
         return [url for member in answer.members for url in member.clientURLs]
@@ -85,8 +83,6 @@ class Context(BaseContext):
 
     def open(self, endpoints: list[str]) -> Session:
         """Return a new session."""
-        from quorate.cli.etcdctl.connect import open_session
-
         self.prepare()
         self._opened.append(open_session(self, endpoints))
         return self._opened[-1]
@@ -94,8 +90,6 @@ class Context(BaseContext):
     def prepare(self) -> None:
         """Read the environment and choose the printer, unless that was done before."""
         if self._printer is None:
-            from quorate.cli.etcdctl.connect import apply_environment
-
             apply_environment(self)
             self._printer = make_printer(self.text("write-out"), self.on("hex"))
 
@@ -107,8 +101,6 @@ class Context(BaseContext):
 
     def method(self, name: str) -> Method[Any]:
         """Return an RPC by name. The simple and json formats use `kv_codec`, which avoids importing protobuf."""
-        from quorate.client import kv_codec
-
         is_enough = self.printer.name in ("simple", "json") and hasattr(kv_codec, name)
         found: Method[Any] = getattr(kv_codec if is_enough else import_module("quorate.client.methods"), name)
         return found
@@ -118,8 +110,6 @@ class Context(BaseContext):
     ) -> Answer:
         """Make a call, with --command-timeout if `limited`. On failure, raise ExitError with `status`."""
         session = self.session
-        from quorate.cli.etcdctl.session import CallError
-
         try:
             return session.call(method, request, self.command_timeout_s if limited else None)
         except CallError as error:

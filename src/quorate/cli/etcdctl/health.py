@@ -1,6 +1,7 @@
 """`endpoint health`. Probes run it every few seconds, so like `get` it avoids slow imports, such as protobuf."""
 
 import time
+lazy from threading import Thread
 
 from quorate import errors
 from quorate.base.gotext import format_duration
@@ -60,8 +61,6 @@ def health(context: Context) -> None:
     if len(sessions) == 1:
         ask(sessions[0])
     else:
-        from threading import Thread
-
         threads = [Thread(target=ask, args=(session,)) for session in sessions]
         for thread in threads:
             thread.start()

@@ -9,6 +9,10 @@ from quorate.cli.framework.flags import FlagSet, parse_int64
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.client.kv_codec import DELETE_RANGE_FIELDS, PUT_FIELDS, RANGE_FIELDS, Request
 from quorate.client.ranges import span
+lazy from quorate.cli.etcdctl.printers.simple import SimplePrinter
+lazy from quorate.cli.etcdctl.timespec import revision_then
+lazy from quorate.client import methods
+lazy from quorate.proto import rpc_pb2 as pb
 
 WARNING_S = 2
 NEEDS_VALUE = "put command needs 1 argument and input from stdin or 2 arguments"
@@ -142,16 +146,12 @@ def get(context: Context) -> None:
     if context.text("at"):
         if request.fields["revision"]:
             raise bad_args("`--at` and `--rev` cannot be set at the same time, choose one")
-        from quorate.cli.etcdctl.timespec import revision_then
-
         request.fields["revision"] = revision_then(context, context.text("at"))
     answer = context.call(context.method("RANGE_STREAM" if context.on("stream") else "RANGE"), request)
     printer = context.printer
     if context.on("count-only") and printer.name != "fields":
         raise bad_args("--count-only is only for `--write-out=fields`")
     if context.on("print-value-only"):
-        from quorate.cli.etcdctl.printers.simple import SimplePrinter
-
         if not isinstance(printer, SimplePrinter):
             raise bad_args("print-value-only is only for `--write-out=simple`")
         printer.value_only = True
@@ -164,9 +164,6 @@ def delete(context: Context) -> None:
 
 
 def compaction(context: Context) -> None:
-    from quorate.client import methods
-    from quorate.proto import rpc_pb2 as pb
-
     context.expect(1, "compaction command needs 1 argument")
     try:
         revision = parse_int64(context.args[0], 10)

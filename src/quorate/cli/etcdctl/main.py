@@ -2,13 +2,16 @@
 
 import os
 import sys
+lazy from collections.abc import Sequence
+lazy from typing import Final, NoReturn
 
-from quorate._typing import Final, NoReturn, Sequence
 from quorate.cli.etcdctl.commands import QUORATE_COMMANDS, ROOT
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.command import Command, word_index
 from quorate.cli.framework.process import hold_signals, run_process
 from quorate.cli.framework.program import ERROR, ExitError, Program
+lazy from quorate.cli.etcdctl.hints import hint
+lazy from quorate.cli.etcdctl.v2 import app as v2_app
 
 HANDLE_SIGNALS: Final = ("lock", "elect")  # signals are blocked until these have installed their handlers
 V2_FLAGS: Final = ("ca-file", "cert-file", "key-file")
@@ -41,19 +44,14 @@ class Etcdctl(Program):
     def print_error(self, text: str) -> None:
         """Print an error on stderr. On a terminal, also print a hint."""
         super().print_error(text)
-        if sys.stderr.isatty():
-            from quorate.cli.etcdctl.hints import hint
-
-            if advice := hint(text):
-                sys.stderr.write(f"  Try: {advice}\n")
+        if sys.stderr.isatty() and (advice := hint(text)):
+            sys.stderr.write(f"  Try: {advice}\n")
 
 
 def run(words: Sequence[str]) -> int:
     version = os.environ.get("ETCDCTL_API", "")
     if version == "2" or (not version and (has_v2_flags(words) or _names_v2_command(words))):
-        from quorate.cli.etcdctl.v2 import app
-
-        return app.run(words)
+        return v2_app.run(words)
     if version not in ("", "3"):
         sys.stderr.write(f"unsupported API version: {version}\n")
         return 1

@@ -7,6 +7,7 @@ from quorate.cli.etcdctl.endpoint import ask_each
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.proto import rpc_pb2 as pb
+lazy from quorate.cli.etcdctl.offline import defrag as defrag_offline
 
 
 def alarm_list(context: Context) -> None:
@@ -27,8 +28,6 @@ def alarm_disarm(context: Context) -> None:
 def defrag(context: Context) -> None:
     """Defragment the endpoints one at a time, or with --data-dir the data directory of a stopped member."""
     if context.text("data-dir"):
-        from quorate.cli.etcdctl.offline import defrag as defrag_offline
-
         defrag_offline(context)
         return
     failures = 0

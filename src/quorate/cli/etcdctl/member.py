@@ -10,6 +10,7 @@ from quorate.cli.framework.flags import parse_uint64
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.proto import rpc_pb2 as pb
+lazy from quorate.base.urls import UrlError, parse_urls
 
 
 def add(context: Context) -> None:
@@ -41,8 +42,6 @@ def initial_cluster(answer: pb.MemberAddResponse, name: str) -> str:
 
 def check_urls(urls: list[str]) -> None:
     """Reject the URLs that etcd's client rejects before it sends the request."""
-    from quorate.base.urls import UrlError, parse_urls
-
     try:
         parse_urls(urls)
     except UrlError as error:

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+lazy import ctypes
 
 GRACE_S = 2.0  # between SIGTERM and SIGKILL; short, because the next holder may already be running
 POLL_INTERVAL_S = 0.02
@@ -42,8 +43,6 @@ class ProcessTree:
 
     def __init__(self) -> None:
         if sys.platform == "linux":
-            import ctypes
-
             ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
         self._inherited = set(_children().get(os.getpid(), []))  # as after `helper & exec etcdctl ...`
         self._kill_s = 0.0

@@ -6,9 +6,10 @@ etcd's client does. `CallError.text` is the text that etcdctl prints after "Erro
 
 import sys
 import time
+lazy import ssl
+lazy from typing import Any
 
 from quorate import errors
-from quorate._typing import TYPE_CHECKING, Any
 from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
@@ -20,11 +21,9 @@ from quorate.errors import RpcError
 from quorate.sched.limits import Limits
 from quorate.wire import grpc
 from quorate.wire.headers import Field
-
-if TYPE_CHECKING:
-    from quorate.client.method import Message, Method
-    from quorate.runtime.log.zap import ZapLog
-
+lazy from quorate.base.tls_errors import go_error_text
+lazy from quorate.client.method import Message, Method
+lazy from quorate.runtime.log.zap import ZapLog
 
 SEND_BYTES = 2 << 20
 KNOWN = frozenset(each.text for each in vars(errors).values() if isinstance(each, RpcError))
@@ -53,8 +52,6 @@ def public_text(error: RpcError) -> str:
 
 def client_log() -> ZapLog:
     """Return the stderr logger of etcd's client library. It is imported late, because most commands log nothing."""
-    from quorate.runtime.log.zap import ZapLog
-
     return ZapLog()
 
 
@@ -62,12 +59,8 @@ def handshake_text(error: Exception) -> str:
     """Return Go's text for a TLS error, or "" if the error is not about TLS."""
     if "ssl" not in sys.modules:
         return ""
-    import ssl
-
     if not isinstance(error, ssl.SSLError):
         return ""
-    from quorate.base.tls_errors import go_error_text
-
     return go_error_text(error)
 
 

@@ -8,13 +8,14 @@ from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.client import kv_codec
 from quorate.client.kv_codec import Request
+lazy from quorate.cli.framework.terminal import ask
+lazy from quorate.client import methods
+lazy from quorate.proto import rpc_pb2 as pb
 
 
 def _new_password(context: Context, name: str) -> str:
     if not context.on("interactive"):
         return "".join(takewhile(lambda char: char not in SPACES, sys.stdin.readline().lstrip(SPACES)))
-    from quorate.cli.framework.terminal import ask
-
     first = ask(f"Password of {name}: ")
     if not first:
         raise bad_args("empty password")
@@ -48,9 +49,6 @@ def user_delete(context: Context) -> None:
 
 def user_get(context: Context) -> None:
     """Show a user's roles, with --detail their permissions."""
-    from quorate.client import methods
-    from quorate.proto import rpc_pb2 as pb
-
     name = context.expect(1, "user get command requires user name as its argument")[0]
     answer = context.call(methods.USER_GET, pb.AuthUserGetRequest(name=name), limited=False)
     if not context.on("detail"):
@@ -64,9 +62,6 @@ def user_get(context: Context) -> None:
 
 
 def user_list(context: Context) -> None:
-    from quorate.client import methods
-    from quorate.proto import rpc_pb2 as pb
-
     context.expect(0, "user list command requires no arguments")
     context.answer("user-list", methods.USER_LIST, pb.AuthUserListRequest(), limited=False)
 

@@ -3,6 +3,8 @@
 import os
 import sys
 import time
+lazy from queue import Empty, SimpleQueue
+lazy from threading import Thread
 
 from quorate.base.gotext import encode, quote, quote_all
 from quorate.cli.etcdctl.context import Context
@@ -14,6 +16,8 @@ from quorate.cli.framework.process import end_text, start_text
 from quorate.cli.framework.program import BAD_ARGS, ERROR, INTERRUPTED, INVALID_INPUT, ExitError, bad_args
 from quorate.client.ranges import prefix_end
 from quorate.proto import rpc_pb2 as pb
+lazy from quorate.cli.etcdctl.process_tree import start_command
+lazy from quorate.cli.etcdctl.txn import split_words
 
 POLL_S = 0.05
 
@@ -95,8 +99,6 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
 
 def _run_command(command: list[str], variables: dict[bytes, bytes]) -> str:
     """Run a command, and return its error text, or "" on success."""
-    from quorate.cli.etcdctl.process_tree import start_command  # slow to import, and most watches run no command
-
     try:
         return end_text(start_command(command, variables).wait())
     except OSError as error:
@@ -105,9 +107,6 @@ def _run_command(command: list[str], variables: dict[bytes, bytes]) -> str:
 
 def _interactive(context: Context, given: list[str]) -> None:
     """Read commands from stdin, and print the events of all watches that they start."""
-    from queue import Empty, SimpleQueue
-    from threading import Thread
-
     session = context.session
     lines: SimpleQueue[bytes] = SimpleQueue()
 
@@ -139,8 +138,6 @@ def _interactive(context: Context, given: list[str]) -> None:
 
 
 def _line(context: Context, line: str, given: list[str], watches: list[tuple[Watch, list[str]]]) -> None:
-    from quorate.cli.etcdctl.txn import split_words
-
     words = split_words(line)
     if not words:
         sys.stderr.write(f"Invalid command: {line} (watch and progress supported)\n")

@@ -9,6 +9,7 @@ from quorate.cli.etcdutl.commands import LOCK_TIMEOUT_S
 from quorate.cli.framework.program import Context as BaseContext
 from quorate.interfaces import Log
 from quorate.runtime.disk import OsDisk
+lazy from quorate.cli.etcdutl.compressed import SnapshotDisk
 
 
 class ConsoleLog(Log):
@@ -46,8 +47,6 @@ class Context(BaseContext):
     @cached_property
     def snapshot_disk(self) -> OsDisk:
         """Like `disk`, for commands whose argument is a snapshot file, which may be compressed."""
-        from quorate.cli.etcdutl.compressed import SnapshotDisk
-
         return SnapshotDisk(self.args[0], self._lock_timeout_s())
 
     def _lock_timeout_s(self) -> float:

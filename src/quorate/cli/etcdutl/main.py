@@ -9,6 +9,7 @@ from quorate.cli.framework.command import Command
 from quorate.cli.framework.process import run_process
 from quorate.cli.framework.program import ERROR, ExitError, Program
 from quorate.errors import CorruptError
+lazy from quorate.ops.offline.files import BackupError, explain
 
 
 class Etcdutl(Program):
@@ -25,8 +26,6 @@ class Etcdutl(Program):
 
 def with_errors_explained(function: Callable[[Context], None], context: Context) -> None:
     """Run a command's function, and turn file errors into ExitError."""
-    from quorate.ops.offline.files import BackupError, explain
-
     try:
         function(context)
     except (BackupError, CorruptError, OSError) as error:

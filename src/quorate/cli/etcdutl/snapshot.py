@@ -7,12 +7,16 @@ from quorate.cli.etcdutl.context import Context
 from quorate.cli.etcdutl.printer import check_format, hash_row, render, status_row
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import Bar
+lazy from quorate.base.dns import LookupFailedError, Names
+lazy from quorate.ops.offline.files import require_file
+lazy from quorate.ops.offline.hashkv import hash_kv
+lazy from quorate.ops.offline.restore import RestoreOptions
+lazy from quorate.ops.offline.restore import restore as restore_snapshot
+lazy from quorate.ops.offline.status import snapshot_status
+lazy from quorate.server.boot.url_compare import ResolveError
 
 
 def status(context: Context) -> None:
-    from quorate.ops.offline.files import require_file
-    from quorate.ops.offline.status import snapshot_status
-
     context.expect(1, "snapshot status requires exactly one argument")
     path, form = context.args[0], context.text("write-out")
     require_file(context.disk, path)
@@ -21,9 +25,6 @@ def status(context: Context) -> None:
 
 
 def restore(context: Context) -> None:
-    from quorate.ops.offline.restore import RestoreOptions
-    from quorate.ops.offline.restore import restore as run
-
     context.expect(1, "snapshot restore requires exactly one argument")
     bump, mark = context.number("bump-revision"), context.on("mark-compacted")
     if bool(bump) != mark:
@@ -43,14 +44,11 @@ def restore(context: Context) -> None:
         memory_map_size=context.number("initial-memory-map-size"),
         resolve=resolve_host,
     )
-    run(context.snapshot_disk, options, context.log)
+    restore_snapshot(context.snapshot_disk, options, context.log)
 
 
 def resolve_host(host_port: str) -> list[str]:
     """Look up the addresses of a peer URL's host."""
-    from quorate.base.dns import LookupFailedError, Names
-    from quorate.server.boot.url_compare import ResolveError
-
     try:
         return Names().tcp_addresses(host_port)
     except LookupFailedError as error:
@@ -78,8 +76,6 @@ def save(context: Context) -> None:
 
 
 def hashkv(context: Context) -> None:
-    from quorate.ops.offline.hashkv import hash_kv
-
     form = context.text("write-out")
     check_format(form)
     found = hash_kv(context.snapshot_disk, context.args[0], context.number("rev"), context.log)

@@ -14,6 +14,7 @@ from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_arg
 from quorate.cli.framework.terminal import GREEN, RED, YELLOW, paint
 from quorate.ops.offline.files import Paths, require_file
 from quorate.ops.offline.findings import VerifyReport
+lazy from quorate.ops.offline.verify import verify_directory, verify_file
 
 EXIT_CORRUPT = 2
 _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
@@ -21,8 +22,6 @@ _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
 
 def verify(context: Context) -> None:
     """Run the check, and print each finding with its location and advice."""
-    from quorate.ops.offline.verify import verify_directory, verify_file
-
     data_dir, form = context.text("data-dir"), context.text("write-out")
     if len(context.args) > 1 or bool(context.args) == bool(data_dir):
         raise bad_args("verify requires one argument, a snapshot file, or --data-dir")

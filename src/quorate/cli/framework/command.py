@@ -1,6 +1,9 @@
 """Command declarations, and cobra's rules for finding the command that a command line names."""
 
-from quorate._typing import Any, Callable, Mapping, Sequence, import_module
+lazy from collections.abc import Callable, Mapping, Sequence
+lazy from importlib import import_module
+lazy from typing import Any
+
 from quorate.cli.framework.flags import Flag, switch
 
 

@@ -5,10 +5,15 @@
 """
 
 import os
+lazy import csv
+lazy import re
+lazy from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+lazy from fractions import Fraction
+lazy from typing import Any
 
-from quorate._typing import Any, Callable, Iterable, Iterator, Mapping, Sequence
 from quorate.base.gotext import FlagValueError, format_duration, parse_duration, quote
 from quorate.base.units import SECOND
+lazy from quorate.base.redaction import REDACTED, redact
 
 TRUE = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 FALSE = frozenset(("0", "f", "F", "false", "FALSE", "False"))
@@ -59,9 +64,6 @@ def parse_uint64(text: str, base: int = 0) -> int:
 
 def parse_size(text: str) -> int:
     """Parse a size in bytes. 8GB and 8G use powers of 1000, 8GiB and 8Gi powers of 1024. Raises FlagValueError."""
-    import re
-    from fractions import Fraction
-
     # Helm and other templates write large numbers as 8.589934592e+09.
     found = re.fullmatch(r"([0-9]{1,20}(?:\.[0-9]{1,20})?(?:e\+?[0-9]{1,2})?) ?(?:([kmgt])(i?))?b?", text.lower())
     if found is None:
@@ -97,8 +99,6 @@ def parse_list(text: str) -> list[str]:
     """Return the fields of the first CSV record, as pflag's StringSlice does. Raises FlagValueError."""
     if not any(char in text for char in '"\r\n'):
         return text.split(",") if text else []
-    import csv
-
     try:
         return next(filter(None, csv.reader(text.split("\n"), strict=True)), [])
     except csv.Error as error:
@@ -398,13 +398,9 @@ def take_environment(
             continue
         if flags.values.setdefault(name, value) == value:
             used.add(variable)
-            from quorate.base.redaction import redact
-
             yield "used", variable, redact(name, text)
     for variable, text in os.environ.items():
         if variable.startswith(prefix) and variable not in used:
-            from quorate.base.redaction import REDACTED
-
             # Any value may be a secret, whatever the name: ETCD_ROOT_PW, or a misspelled ETCDCTL_USER.
             shown = text if text in ("", "true", "false") else REDACTED
             yield "twice" if variables.get(variable) in given else "unknown", variable, shown

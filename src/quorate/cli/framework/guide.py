@@ -5,12 +5,14 @@ answers a usage error with one hint instead of the full help, and rejects an unk
 """
 
 import sys
+lazy from collections.abc import Sequence
+lazy from textwrap import fill
 
-from quorate._typing import Sequence
 from quorate.base.gotext import encode, quote
 from quorate.cli.framework.command import Command, find, word_index
 from quorate.cli.framework.flags import Flag
 from quorate.cli.framework.program import ERROR, Program
+lazy from quorate.cli.framework.usage import default_suffix, flag_label, is_similar
 
 WIDTH = 79
 _GLUE = "\N{NO-BREAK SPACE}"  # textwrap does not break a line here
@@ -44,8 +46,6 @@ class GuidedProgram(Program):
 
     def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
         """Return the subcommands that a mistyped word may have meant."""
-        from quorate.cli.framework.usage import is_similar
-
         return [each.name for each in path[-1].commands if not each.hidden and is_similar(word, each.name)]
 
     def usage_error(self, text: str, path: Sequence[Command]) -> int:
@@ -88,8 +88,6 @@ def _command_sections(group: Command) -> list[str]:
 
 
 def _flag_section(title: str, flags: Sequence[Flag]) -> str:
-    from quorate.cli.framework.usage import default_suffix, flag_label
-
     rows = {
         flag_label(flag): flag.usage + default_suffix(flag).replace("default ", f"default{_GLUE}")
         for flag in flags
@@ -106,7 +104,5 @@ def _paragraphs(text: str) -> str:
 
 def _wrap(text: str, label: str = "") -> str:
     """Return the label, and the text wrapped in a column to its right."""
-    from textwrap import fill
-
     lines = fill(text, WIDTH, initial_indent=label, subsequent_indent=" " * len(label), break_on_hyphens=False)
     return lines.replace(_GLUE, " ") + "\n"

@@ -12,15 +12,15 @@ runtime/sigtab_linux_generic.go.
 import io
 import os
 import sys
+lazy from collections.abc import Buffer, Callable, Sequence
+lazy from typing import Final, NoReturn, TextIO
 
-from quorate._typing import TYPE_CHECKING, Callable, Final, NoReturn, Sequence, TextIO
 from quorate.base.gotext import quote
 from quorate.errors import reason_of
 
+TYPE_CHECKING = False
 if TYPE_CHECKING:
     import signal
-
-    from _typeshed import ReadableBuffer
 else:
     import _signal as signal  # avoids the enums that `signal` builds at import
 
@@ -98,7 +98,7 @@ def _stream(number: int, present: TextIO | None, errors: str) -> TextIO:
 class _Descriptor(io.FileIO):
     """A file descriptor that ignores all write errors except a broken pipe."""
 
-    def write(self, data: ReadableBuffer, /) -> int:
+    def write(self, data: Buffer, /) -> int:
         """Write, and return the number of bytes that were written or dropped."""
         try:
             return super().write(data)

@@ -6,11 +6,13 @@ pkg/cobrautl/error.go.
 """
 
 import sys
+lazy from collections.abc import Sequence
+lazy from typing import Any
 
-from quorate._typing import Any, Sequence
 from quorate.base.gotext import encode
 from quorate.cli.framework.command import Command, find, flags_of, word_index
 from quorate.cli.framework.flags import FlagSet, UsageError
+lazy from quorate.cli.framework.usage import about, unknown_command, usage
 
 ERROR, BAD_CONNECTION, INVALID_INPUT, BAD_FEATURE, INTERRUPTED, BAD_ARGS = 1, 2, 3, 4, 5, 128
 
@@ -100,13 +102,9 @@ class Program:
         sys.stderr.flush()
 
     def usage_text(self, path: Sequence[Command]) -> str:
-        from quorate.cli.framework.usage import usage
-
         return usage(path)
 
     def help_text(self, path: Sequence[Command]) -> str:
-        from quorate.cli.framework.usage import about
-
         return about(path) if self.explains else self.usage_text(path)
 
     def usage_error(self, text: str, path: Sequence[Command]) -> int:
@@ -116,8 +114,6 @@ class Program:
         return 1
 
     def _unknown(self, word: str) -> int:
-        from quorate.cli.framework.usage import unknown_command
-
         text = unknown_command(self.root, word, self.suggested_hidden)
         self.print_error(f"{text}\nRun '{self.root.name} --help' for usage.")
         sys.stderr.write(self.repeats.format(text))
@@ -137,8 +133,6 @@ class Program:
             words = words[at + 1 :]
         path, rest = find(self.root, names)
         if len(path) == 1 and rest:
-            from quorate.cli.framework.usage import usage
-
             topics = " ".join([f"`{name}`" for name in names])
             sys.stderr.write(f"Unknown help topic [{topics}]\n{usage(path, self.root.flags)}")
             return 0

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TextIO
+lazy import termios
 
 from quorate.base.gotext import format_duration
 
@@ -89,8 +90,6 @@ def ask(prompt: str) -> str:
     sys.stdout.write(prompt)
     sys.stdout.flush()
     if sys.stdin.isatty():
-        import termios
-
         handle = sys.stdin.fileno()
         before = termios.tcgetattr(handle)
         silent = list(before)

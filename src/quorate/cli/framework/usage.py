@@ -1,8 +1,8 @@
 """Help in cobra's layout (spf13/cobra: UsageTemplate; spf13/pflag: FlagUsages), and etcdctl's variant of it."""
 
 from textwrap import indent
+lazy from collections.abc import Sequence
 
-from quorate._typing import Sequence
 from quorate.base.gotext import quote
 from quorate.cli.framework.command import Command, flags_of
 from quorate.cli.framework.flags import Flag

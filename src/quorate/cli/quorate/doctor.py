@@ -11,7 +11,6 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from difflib import get_close_matches
-from typing import TYPE_CHECKING
 
 from google.protobuf import json_format
 
@@ -37,9 +36,9 @@ from quorate.ops.probe.cluster import fetch_state, read_local_certificates
 from quorate.ops.probe.metrics import software
 from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.state import ClusterState, MemberState
-
-if TYPE_CHECKING:
-    from quorate.ops.backup.store import Store
+lazy from quorate.cli.quorate.shared.archive import ProgressLine
+lazy from quorate.client.process import in_thread
+lazy from quorate.ops.backup.store import Store, open_store
 
 EXIT_ERRORS = 2  # exit status for errors, or if no endpoint responds
 MAX_WIDTH = 100  # of wrapped text
@@ -60,9 +59,6 @@ TOPICS = {
 
 async def _fetch_with_archive(access: Access, store: Store) -> ClusterState:
     """List the archive while the members are being sampled."""
-    from quorate.cli.quorate.shared.archive import ProgressLine
-    from quorate.client.process import in_thread
-
     progress = ProgressLine()
     try:
         state, listing = await asyncio.gather(fetch_state(access), in_thread(list_archive, store, progress.show))
@@ -103,8 +99,6 @@ def store_of(context: Context) -> Store | None:
     """Return the store for --backup-url, if the flag is given, without accessing it. Raises ExitError."""
     if "backup-url" not in context.changed and not context.text("backup-url"):
         return None
-    from quorate.ops.backup.store import open_store
-
     try:
         return open_store(context.text("backup-url"))
     except ArchiveError as error:

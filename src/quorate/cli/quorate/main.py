@@ -5,8 +5,9 @@ before any signal handler or stream is changed. So signals, stdin, exit codes an
 """
 
 import sys
+lazy from collections.abc import Sequence
+lazy from typing import NoReturn
 
-from quorate._typing import NoReturn, Sequence
 from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
 from quorate.cli.etcdctl.main import Etcdctl
 from quorate.cli.etcdutl.commands import ROOT as ETCDUTL

@@ -5,13 +5,11 @@ client.transactions.value("key") == "old"        client.transactions.version("ke
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from quorate.client.ranges import Data, as_bytes
+from quorate.compat.etcd3.leases import Lease
 from quorate.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from quorate.compat.etcd3.leases import Lease
 
 _OPERATORS = {
     pb.Compare.EQUAL: "==",

@@ -17,6 +17,8 @@ from datetime import timedelta
 from typing import IO, Any, Final, NamedTuple
 from urllib.parse import unquote
 
+lazy from obstore.store import AzureStore, GCSStore, S3Store
+
 from quorate.base import child_bugs
 from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
@@ -333,8 +335,6 @@ class BucketStore(Store):
             return self._clients[key]
 
     def _open(self, is_large: bool, config: dict[str, str]) -> Any:
-        from obstore.store import AzureStore, GCSStore, S3Store
-
         bucket = self._bucket
         kind: Any = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}[bucket.scheme]
         timeout_s, retries, retry_s = RESPONSE_TIMEOUT_S, RETRIES, RETRY_FOR_S

@@ -7,7 +7,7 @@ shows a continuous backup has no finding.
 import time
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, METRICS
 from quorate.ops.backup.errors import ArchiveError
@@ -19,9 +19,8 @@ from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
 from quorate.ops.probe.metrics import STARTED, Metrics
 from quorate.ops.probe.state import ArchiveListing, ClusterState
-
-if TYPE_CHECKING:
-    from quorate.ops.backup.store import Store
+lazy from quorate.ops.backup.store import Store
+lazy from quorate.ops.backup.summary import summarize
 
 _METRIC = {field: name for field, name, _, _ in METRICS}
 TAKEOVER_S = 15
@@ -59,8 +58,6 @@ class Progress:
 
 def list_archive(store: Store, progress: ShowProgress = no_progress) -> ArchiveListing:
     """List an archive. This blocks, for a few seconds if the archive is a large bucket."""
-    from quorate.ops.backup.summary import summarize
-
     begun_s = time.time()
     try:
         return ArchiveListing(store.url, begun_s, summarize(store, progress)["histories"])

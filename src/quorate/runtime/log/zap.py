@@ -19,6 +19,7 @@ import time
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Final
+lazy import warnings
 
 from quorate.base.bugs import BugLog, stack_of
 from quorate.base.units import SECOND
@@ -171,8 +172,6 @@ class _Python(logging.Handler):
 
 def install(log: ZapLog) -> None:
     """Send uncaught exceptions, Python warnings and the log records of libraries to `log`."""
-    import warnings
-
     caller, bugs = "etcdmain/main.go", BugLog(log.error)
 
     def uncaught(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:

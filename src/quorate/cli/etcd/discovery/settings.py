@@ -6,20 +6,18 @@ from quorate.cli.etcd.values import SettingError, Values
 from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.client.target import TlsOptions, parse_targets
 from quorate.server.boot.join import Registry
+lazy from quorate.cli.etcd.discovery.v2 import V2Registry
+lazy from quorate.cli.etcd.discovery.v3 import V3Registry
+lazy from quorate.client.blocking import BlockingClient
 
 
 def chosen_registry(values: Values) -> Registry | None:
     """Return the registry for --discovery or --discovery-endpoints, or None. Raises SettingError."""
     if values.text("discovery"):
-        from quorate.cli.etcd.discovery.v2 import V2Registry
-
         return V2Registry(values.text("discovery"), values.text("discovery-proxy"))
     endpoints = [endpoint.strip() for endpoint in values.strings("discovery-endpoints")]
     if not endpoints:
         return None
-    from quorate.cli.etcd.discovery.v3 import V3Registry
-    from quorate.client.blocking import BlockingClient
-
     tls = _tls(values)
     try:
         parse_targets(endpoints, tls is not None)

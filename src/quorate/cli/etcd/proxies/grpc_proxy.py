@@ -21,6 +21,8 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.process import announce, raise_descriptor_limit
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError
+lazy from quorate.runtime.tls.selfcert import self_signed
+lazy from quorate.tls.pem import KeyPair, read_file
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"
 UNSUPPORTED_FLAGS: Final = ("experimental-leasing-prefix", "experimental-enable-grpc-logging")
@@ -116,8 +118,6 @@ def _cluster_tls(flags: Context, log: ZapLog) -> TlsOptions | None:
 
 def _refuse_common_name(path: str, key_path: str) -> None:
     """Refuse a certificate with a common name, because the cluster would authenticate every client as that user."""
-    from quorate.tls.pem import KeyPair, read_file
-
     if name := KeyPair(read_file(path), read_file(key_path)).certificate.identity.common_name:
         raise ValueError(f"cert has non empty Common Name ({name}): {path}")
 
@@ -126,8 +126,6 @@ def _listen_tls(flags: Context, log: ZapLog) -> TlsInfo:
     cert, key, ca_file = (flags.text(name) for name in ("cert-file", "key-file", "trusted-ca-file"))
     info = TlsInfo(cert_file=cert, key_file=key, trusted_ca_file=ca_file)
     if not cert and not key and not ca_file and flags.on("auto-tls"):
-        from quorate.runtime.tls.selfcert import self_signed
-
         url = parse_url(f"https://{flags.text('listen-addr')}")
         directory = f"{flags.text('data-dir')}/fixtures/proxy"
         info = self_signed(OsDisk(), log, directory, [url], flags.number("self-signed-cert-validity"))

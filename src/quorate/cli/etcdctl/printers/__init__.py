@@ -5,8 +5,8 @@ kind, the command exits with status 4. As in upstream, the request has already t
 """
 
 import sys
+lazy from typing import Any
 
-from quorate._typing import Any
 from quorate.cli.framework.program import BAD_FEATURE, ExitError
 
 ALARMS = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}

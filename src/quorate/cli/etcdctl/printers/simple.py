@@ -1,11 +1,14 @@
 """The simple format (etcd: etcdctl/ctlv3/command/printer_simple.go)."""
 
 import sys
+lazy from collections.abc import Callable
+lazy from typing import Any
 
-from quorate._typing import Any, Callable
 from quorate.base.gotext import encode
 from quorate.cli.etcdctl.printers import ALARMS, Printer, lease_id, write
 from quorate.client.ranges import prefix_end
+lazy from quorate.cli.etcdctl.printers.table import TABLES
+lazy from quorate.proto.auth_pb2 import Permission
 
 OPEN_END = b"\0"
 
@@ -82,8 +85,6 @@ def _time_to_live(_: SimplePrinter, answer: Any, keys: bool) -> bytes:
 
 
 def _role_get(_: SimplePrinter, answer: Any, role: str) -> bytes:
-    from quorate.proto.auth_pb2 import Permission
-
     out = b"Role " + encode(role) + b"\n"
     for heading, wanted in ((b"KV Read:\n", Permission.READ), (b"KV Write:\n", Permission.WRITE)):
         out += heading
@@ -124,8 +125,6 @@ def _health(found: Any) -> None:
 
 def _rows(kind: str) -> Callable[[SimplePrinter, Any], bytes]:
     def show(_: SimplePrinter, answer: Any) -> bytes:
-        from quorate.cli.etcdctl.printers.table import TABLES
-
         return "".join([", ".join(row) + "\n" for row in TABLES[kind](answer)[1]]).encode()
 
     return show

@@ -24,12 +24,11 @@ from quorate.ops.backup.succession import latest
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, choose_history
 from quorate.ops.backup.verify import verify
+lazy from quorate.cli.quorate.backup import agent
 
 
 def run_agent(context: Context) -> None:
     """Back up until a signal arrives."""
-    from quorate.cli.quorate.backup import agent  # the other subcommands do not need its many imports
-
     if _can_ask(context):
         with opened(context, url_of(context)) as archive:
             if history_names(archive.store):

@@ -3,14 +3,11 @@
 import os
 import sys
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from quorate.base.gotext import quote
 from quorate.base.shell import shell_word
 from quorate.cli.etcdctl.context import Context
-
-if TYPE_CHECKING:
-    from quorate.ops.keys.near import NearKeys
+lazy from quorate.ops.keys.near import NearKeys
 
 KEY_LENGTH_MAX = 200
 _NOT_REPEATED = ("password", "auth-jwt-token", "write-out", "hex", "debug")

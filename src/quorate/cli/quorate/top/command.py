@@ -6,11 +6,14 @@ The first frame is drawn before the client modules are imported, because that im
 import os
 import signal
 import sys
+lazy import asyncio
 
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import DIM, is_ansi_terminal, restoring
 from quorate.cli.quorate.top.screen import Screen
+lazy from quorate.cli.etcdctl.access import access_of, simple_or_json
+lazy from quorate.cli.quorate.top.live import Live, print_lines
 
 SHORTEST_S = 0.1
 
@@ -35,11 +38,6 @@ def run(context: Context) -> None:
 
 def _follow(context: Context, screen: Screen, interval_s: float) -> int:
     """Run the live view or the JSON output. Return the signal that ended it, or 0."""
-    import asyncio
-
-    from quorate.cli.etcdctl.access import access_of, simple_or_json
-    from quorate.cli.quorate.top.live import Live, print_lines
-
     wants_json = simple_or_json(context) or not is_ansi_terminal(sys.stdout)
     access = access_of(context)
     if wants_json:
