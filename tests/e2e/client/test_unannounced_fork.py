@@ -1,7 +1,6 @@
 """The client after a fork that runs none of Python's at-fork handlers, as in uWSGI."""
 
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -15,11 +14,10 @@ from pathlib import Path
 import pytest
 
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import CACHE, environment
+from tests.support.oracle import environment
 
 TIMEOUT_S = 60
-UWSGI = CACHE / "uwsgi/bin/uwsgi"  # with a Python and a protobuf of its own
-UWSGI_3_13 = CACHE / "uwsgi-3.13/bin/uwsgi"
+UWSGI = Path(sys.executable).with_name("uwsgi")  # of the package pyuwsgi
 
 # Each check is the first thing that a new child does, so no earlier call has noticed the fork.
 PROGRAM = """
@@ -144,14 +142,13 @@ def fetch(address: tuple[str, int]) -> str:
 
 
 @contextmanager
-def uwsgi(path: Path, flags: str, etcd: EmbeddedMember) -> Iterator[tuple[str, int]]:
+def uwsgi(flags: str, etcd: EmbeddedMember) -> Iterator[tuple[str, int]]:
     """Serve `application.py`, and yield its address."""
-    program = shutil.which(path) or pytest.skip(f"{path} is missing; `.ci/install release` installs it")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address, fd = listener.getsockname(), listener.fileno()
         options = f"--http-socket=fd://{fd} --processes=2 --need-app --module=application:wsgi {flags}"
         with subprocess.Popen(
-            [program, *options.split()],
+            [UWSGI, *options.split()],
             env=environment({"ENDPOINT": etcd.endpoint}),
             cwd=Path(__file__).parent,
             stdin=subprocess.DEVNULL,
@@ -166,15 +163,11 @@ def uwsgi(path: Path, flags: str, etcd: EmbeddedMember) -> Iterator[tuple[str, i
 
 
 @pytest.mark.parametrize("flags", ["", "--master", "--master --threads=4", "--master --py-call-uwsgi-fork-hooks"])
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(UWSGI, marks=pytest.mark.tier("ci")), pytest.param(UWSGI_3_13, marks=pytest.mark.tier("release"))],
-    ids=["3.12", "3.13"],
-)
-def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, path: Path, flags: str) -> None:
+@pytest.mark.tier("ci")
+def test_clients_created_at_import_work_in_uwsgi_workers(etcd: EmbeddedMember, flags: str) -> None:
     with etcd.client(timeout_s=30) as client:
         client.put("flag", "old")
-        with uwsgi(path, flags, etcd) as address:
+        with uwsgi(flags, etcd) as address:
             assert [fetch(address) for _ in range(8)] == ["old True"] * 8
             client.put("flag", "new")
             until_s = time.monotonic() + TIMEOUT_S
@@ -196,10 +189,10 @@ tick()
 
 @pytest.mark.tier("release")
 def test_uwsgi_master_keeps_forking_while_it_starts_threads(etcd: EmbeddedMember, tmp_path: Path) -> None:
-    """From Python 3.13 on, a fork holds a lock that a new thread needs."""
+    """A fork holds a lock that a new thread needs."""
     (tmp_path / "ticker.py").write_text(TICKER)
     flags = f"--master --py-call-uwsgi-fork-hooks --shared-import={tmp_path}/ticker.py"
     with etcd.client(timeout_s=30) as client:
         client.put("flag", "old")
-        with uwsgi(UWSGI_3_13, f"{flags} --max-requests=1 --min-worker-lifetime=0 --forkbomb-delay=0", etcd) as address:
+        with uwsgi(f"{flags} --max-requests=1 --min-worker-lifetime=0 --forkbomb-delay=0", etcd) as address:
             assert [fetch(address) for _ in range(10)] == ["old True"] * 10
