@@ -7,8 +7,8 @@ ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38/kube-scheduler
 KWOK := $(CACHE)/kwok-0.8.0
+WINDOWS_PYTHON := $(CACHE)/windows-python-3.15
 LAST_RELEASE := 949903c8
-NEWEST := 3.15
 USE_WHEEL := $(filter 1,$(WHEEL))
 unexport WHEEL  # tests run make in copies of the checkout
 
@@ -51,7 +51,7 @@ run: .venv/.base ## Start a member on 127.0.0.1:2379; it serves while the packag
 	@if $(MAKE) -q .venv/.built; then exec $(BIN)/etcd; else exec $(BIN)/python tools/run.py; fi
 
 # While `make run` compiles, the dependencies are there, and a second installation would disturb it.
-demo: ## Show three members that survive a killed leader, a lost disk and a mistaken deletion; compiles nothing
+demo: .venv/.base ## Show three members that survive a killed leader, a lost disk and a mistaken deletion; compiles nothing
 	@test -e $(BIN)/quorate || $(MAKE) .venv/.commands
 	@PYTHONPATH="$(CURDIR)/src" exec $(BIN)/python -u tools/demo.py
 
@@ -90,27 +90,11 @@ test: .venv/.dev ## Run the quick tests on the source; compiles nothing. TIER=ci
 check: build .venv/.dev .venv/real-3.4 .venv/oracle .venv/time-machine-2 ## Run CI's tests on the compiled build. TIER=release adds the gate's; ARGS goes to pytest
 	$(BIN)/python tools/test.py compiled $(or $(TIER),ci) $(ARGS)
 
-# The interpreter comes from PATH; if that has none of this version, micromamba installs it.
-PY := $(NEWEST)
-SMOKE_PYTHON := $(CACHE)/python-$(PY)/bin/python
-smoke: export QUORATE_PURE = 1
-smoke: ## Install on the newest supported Python, and test start, TLS, put and watch; PY=3.13 selects another
-smoke-compiled: export QUORATE_PURE = 0
-smoke-compiled: ## Like smoke, with compilation
-smoke smoke-compiled:
-	rm -rf .venv/$@
-	if python$(PY) -V 2>/dev/null; then python$(PY) -m venv .venv/$@; else \
-	  $(MAKE) $(SMOKE_PYTHON) && $(SMOKE_PYTHON) -m venv .venv/$@; fi
-	$(LOCKED) .venv/$@/bin/python tools/install.py
-	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
-
-WINDOWS_PY := 3.11 3.14
-WINDOWS_PYTHONS = $(WINDOWS_PY:%=$(CACHE)/windows-python-%)
-windows-check: .venv/.dev $(WINDOWS_PYTHONS:%=%/python.exe) ## Test the client's wheel with Python for Windows; needs Wine and micromamba. WINDOWS_PY=3.13 selects another; ARGS goes to pytest
-	tests/windows/wine.sh $(BIN)/python $(WINDOWS_PYTHONS)
+windows-check: .venv/.dev $(WINDOWS_PYTHON)/python.exe ## Test the client's wheel with Python for Windows; needs Wine and micromamba, or WINDOWS_PYTHON=folder. ARGS goes to pytest
+	tests/windows/wine.sh $(BIN)/python $(WINDOWS_PYTHON)
 
 GUESTS := amd64 arm64
-guests: build .venv/.dev $(GUESTS:%=$(CACHE)/guest-%) $(CACHE)/python-3.13/bin/python ## Test the systemd unit and ARM64 in emulated machines; needs root. GUESTS=amd64 or arm64
+guests: build .venv/.dev $(GUESTS:%=$(CACHE)/guest-%) ## Test the systemd unit and ARM64 in emulated machines; needs root. GUESTS=amd64 or arm64
 	for guest in $(GUESTS); do $(MODULE) tests.guests $$guest $(CACHE) || exit 1; done
 
 containers cluster-images: export QUORATE_WHEEL = $(WHEEL)
@@ -257,7 +241,7 @@ release-check: ## Run the gate: all tests on the optimized wheel, with fixed see
 searches: ## Search for faults with new seeds: MINUTES=60, STAGES="name ..."
 	@$(PYTHON) tools/release_check.py searches $(STAGES) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
 
-platforms: ## Test in Kubernetes, in containers, on other systems and Python versions, and compare speed: STAGES="name ..."
+platforms: ## Test in Kubernetes, in containers, on other systems, and compare speed: STAGES="name ..."
 	@$(PYTHON) tools/release_check.py platforms $(STAGES) $(ARGS)
 
 upgrade-check: build .venv/.dev ## Upgrade a cluster from the last release and back, under load and with backups; needs Go
@@ -390,7 +374,15 @@ override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 
 # The environment
 
+OLD_VENV := $(wildcard .venv/lib/python3.1[0-4])
+ifneq ($(OLD_VENV),)
+.PHONY: .venv/.base
+endif
+
 .venv/.base:
+	$(if $(OLD_VENV),$(error Quorate needs Python 3.15, but .venv has $(notdir $(OLD_VENV)); run `make clean` first))
+	$(if $(shell $(PYTHON) -c 'import sys; sys.version_info < (3, 15) or print("ok")' 2>/dev/null),,$(error \
+	  Quorate needs Python 3.15, but `$(PYTHON)` is older or missing; docs/start/install.md says how to get it))
 	$(PYTHON) -m venv .venv
 	touch $@
 
@@ -428,8 +420,8 @@ endif
 # Other programs
 
 # The site generator and the scanner have their own environments, so that neither they nor the package need the other.
-.venv/%/.installed: pyproject.toml requirements.lock
-	$(PYTHON) -m venv $(@D)
+.venv/%/.installed: pyproject.toml requirements.lock | .venv/.base
+	$(BIN)/python -m venv $(@D)
 	$(@D)/bin/python tools/requirements.py $* | $(LOCKED) xargs $(@D)/bin/pip install -q --disable-pip-version-check --no-compile
 	touch $@
 
@@ -520,9 +512,6 @@ $(CACHE)/syft/bin/syft:
 
 $(CACHE)/actionlint/bin/actionlint:
 	micromamba create -q -y -p $(CACHE)/actionlint -c conda-forge actionlint shellcheck
-
-$(CACHE)/python-%/bin/python:
-	micromamba create -q -y -p $(CACHE)/python-$* -c conda-forge python=$*
 
 $(CACHE)/windows-python-%/python.exe:
 	rm -rf $(@D)

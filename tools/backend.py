@@ -4,9 +4,14 @@ import os
 import shutil
 import sys
 import sysconfig
-import tomllib
 from pathlib import Path
 from typing import Any
+
+# pip reads `requires-python` only after it has run setup.py, which an older Python cannot parse.
+if sys.version_info < (3, 15):  # noqa: UP036
+    raise SystemExit(f"quorate: Python 3.15 is required, but {sys.executable} is {sys.version.split()[0]}")
+
+import tomllib
 
 from setuptools import build_meta
 from setuptools.build_meta import (

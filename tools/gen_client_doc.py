@@ -1,7 +1,7 @@
 """Write signatures and docstrings into docs/reference/client-api.md. With --check, only check that they are current.
 
-The source is parsed, not imported, and signatures are copied as they are written. So the page is the same on every
-Python version. A public name without a docstring is an error.
+The source is parsed, not imported, and signatures are copied as they are written.
+A public name without a docstring is an error.
 """
 
 import ast

@@ -2,7 +2,7 @@
 
 gate       `make release-check`: all tests, on the optimized wheel and with fixed seeds
 searches   `make searches`: the searches for faults, with new seeds, until the time is used up
-platforms  `make platforms`: Kubernetes, containers, other systems and Python versions, and speed
+platforms  `make platforms`: Kubernetes, containers, other systems, and speed
 
 Every part goes on after a failure. All changes must be committed, and the checkout must not change during the run; to
 work meanwhile, use another clone. A test that skips is a failure. `.ci/install release` installs what the tests need.
@@ -43,7 +43,7 @@ def gate() -> Stages:
     lines = (line.partition("#")[0].strip() for line in (ROOT / FAILED_SEEDS).read_text().splitlines())
     return {
         "lint": ["lint", "lint-workflows", "site"],
-        "wheel": ["build", "install-check", "sbom checksums", "smoke"],
+        "wheel": ["build", "install-check", "sbom checksums"],
         "tests": ["test", "check TIER=release"],
         "upgrade": ["upgrade-check"],
         "etcd-suites": ["raft-scripts", "etcd-suites", "etcd3-suite"],
@@ -79,7 +79,6 @@ def platforms() -> Stages:
         "cluster": ["cluster WHEEL=1"],
         "guests": ["guests"],
         "windows": ["windows-check"],
-        "pythons": ["smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"],
         "speed": ["bench-instructions", "bench-rates"],
     }
 

@@ -2,7 +2,7 @@
 
     python tools/smoke.py interpreted|compiled
 
-The argument says which kind of build must be installed. `make smoke` and `make smoke-compiled` run this.
+The argument says which kind of build must be installed. `make install-check` and `make image-check` run this.
 """
 
 import re

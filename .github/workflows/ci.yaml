@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 60
     # The tests need root on Debian, Go, and namespaces of their own.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -33,10 +33,6 @@ jobs:
 
   # Only the client runs on Windows, so its tests use upstream etcd as the server.
   windows:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.15"]
     runs-on: windows-2025
     timeout-minutes: 25
     defaults:
@@ -48,12 +44,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - uses: actions/setup-go@v6
         with:
           go-version-file: tests/upstream/3.7.4/go.mod
           cache-dependency-path: tests/upstream/3.7.4/go.sum
       - run: go build -C tests/upstream/3.7.4 -o "$RUNNER_TEMP/etcd.exe" go.etcd.io/etcd/server/v3
+        env:
+          GOEXPERIMENT: nojsonv2  # as in the Makefile
       - run: python -m pip install -c requirements.lock ./packaging/client pytest trustme
       - run: python -m tests.windows "$RUNNER_TEMP/etcd.exe"
         env:

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -34,7 +34,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -54,11 +54,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [kubernetes, containers, cluster, guests, windows, pythons, speed]
+        stage: [kubernetes, containers, cluster, guests, windows, speed]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5

@@ -32,7 +32,6 @@ jobs:
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
@@ -42,7 +41,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v3
       - run: make install-check
       # The client's wheel and the sdist suit every platform, so only the first job supplies them.
@@ -53,7 +52,7 @@ jobs:
       - run: make sbom
       - uses: actions/upload-artifact@v6
         with:
-          name: part-wheel-${{ matrix.python }}-${{ runner.arch }}
+          name: part-wheel-${{ runner.arch }}
           path: dist/
 
   image:
@@ -67,6 +66,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v3
       - run: make image-check ENGINE=docker
       - run: for image in image image-kubernetes; do mv "dist/$image.tar" "dist/$image.$RUNNER_ARCH.tar"; done
@@ -99,6 +101,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: make site
       - uses: actions/upload-pages-artifact@v5
         with:

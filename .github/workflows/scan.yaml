@@ -22,5 +22,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"  # the image's; the lock file's markers are evaluated for it
+          python-version: "3.15"  # the image's; the lock file's markers are evaluated for it
       - run: make scan

@@ -10,7 +10,7 @@ from tests import containers
 
 CGROUPS = Path("/sys/fs/cgroup")
 CONTROLLERS = {"cpu", "cpuset", "memory", "pids"}  # the kubelet requires these
-PROGRAMS = (*containers.PROGRAMS, "go", "micromamba", "unshare", "nsenter", "setpriv")
+PROGRAMS = (*containers.PROGRAMS, "go", "unshare", "nsenter", "setpriv")
 MEMORY_GIB = 8
 INOTIFY_INSTANCES = 512
 

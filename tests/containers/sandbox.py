@@ -6,8 +6,9 @@ The command runs in network, mount and PID namespaces of its own, with QUORATE_S
   QUORATE_PGO=0 skips profile-guided optimization, and QUORATE_WHEEL=1 installs the wheel in dist/.
 - `upstream-etcd`: upstream's commands, laid out as in upstream's image.
 
-No registry is used. A Debian system from apt's mirror stands in for the base image, and the build installs packages
-that were downloaded beforehand. The images stay in build/containers. docs/develop/testing.md lists the requirements.
+No registry is used. A Debian system with conda-forge's Python stands in for the base image, and the build installs
+packages that were downloaded beforehand. The images stay in build/containers. docs/develop/testing.md lists the
+requirements.
 """
 
 import fcntl
@@ -26,9 +27,9 @@ from tests.support.oracle import CACHE, ROOT, upstream_binary
 
 STORAGE = ROOT / "build/containers"
 CONTAINERFILE = "deploy/container/Containerfile"
-DEBIAN = "bookworm"  # its own Python must be that of BASE
-BASE = f"python:3.11-slim-{DEBIAN}"
-BASE_PACKAGES = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase"
+DEBIAN, PYTHON = "bookworm", "3.15"
+BASE = f"python:{PYTHON}-slim-{DEBIAN}"
+BASE_PACKAGES = "ca-certificates,netbase"
 ULIMITS = ["nofile=4096:4096", "nproc=4096:4096"]  # Podman's defaults can exceed the hard limits
 
 CONTAINERS_CONF = f"""
@@ -79,13 +80,17 @@ def cached(name: str, fill: Callable[..., None], *inputs: str) -> Path:
     return folder
 
 
-def download_base(folder: Path, release: str, installed: str, *wanted: str) -> None:
+def download_base(folder: Path, release: str, python: str, installed: str, *wanted: str) -> None:
     """Write the base system to base.tar, and the `wanted` Debian packages to archives/."""
     mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
     if not mirrors:
         sys.exit("sandbox: apt knows no Debian mirror; run apt-get update")
     root = folder / "root"
     run("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={installed}", release, root, mirrors[0])
+    prefix = [f"--prefix={root}/opt/python", "--relocate-prefix=/opt/python"]
+    run("micromamba", "create", "-y", *prefix, "-c", "conda-forge", f"python={python}")
+    for name in ("python", "python3"):
+        (root / "usr/local/bin" / name).symlink_to(f"/opt/python/bin/{name}")
     shutil.copy("/etc/hosts", root / "etc")
     run("chroot", root, "apt-get", "clean")
     run("chroot", root, "apt-get", "install", "-y", "--download-only", "--no-install-recommends", *wanted)
@@ -115,11 +120,9 @@ def downloads(checkout: Path = ROOT) -> tuple[Path, Path]:
         *pyproject["project"]["dependencies"],
         *pyproject["project"]["optional-dependencies"]["tracing"],
     ]
-    # pip would evaluate the markers for this interpreter, not for the image's.
-    unconditional = [requirement.partition(";")[0] for requirement in requirements]
     return (
-        cached("base", download_base, DEBIAN, BASE_PACKAGES, *packages.split()),
-        cached("wheels", download_wheels, "3.11", (checkout / "requirements.lock").read_text(), *unconditional),
+        cached("base", download_base, DEBIAN, PYTHON, BASE_PACKAGES, *packages.split()),
+        cached("wheels", download_wheels, PYTHON, (checkout / "requirements.lock").read_text(), *requirements),
     )
 
 
@@ -144,10 +147,7 @@ def wheel_options() -> list[str]:
     """Return the options that make a build install the wheel in dist/, or none if it must compile the source."""
     if os.environ.get("QUORATE_WHEEL") != "1":
         return []
-    wheel = next(ROOT.glob("dist/quorate_etcd-*-cp311-*.whl"), None)
-    if wheel is None:
-        print("sandbox: dist/ has no wheel for Python 3.11, so the image compiles the source", file=sys.stderr)
-        return []
+    (wheel,) = ROOT.glob("dist/quorate_etcd-*.whl")
     # Podman's layer cache sees the arguments of a build, but not the contents of its volumes.
     folder = f"/dist-{hashlib.sha256(wheel.read_bytes()).hexdigest()[:12]}"
     return [f"--volume={wheel.parent}:{folder}:ro", "--build-arg=PGO=0", f"--build-arg=PACKAGE={folder}/{wheel.name}"]
@@ -175,8 +175,7 @@ def build_checkout(name: str, checkout: Path, *options: str) -> None:
         # Podman's layer cache tells base images apart by their history, but not by their variables.
         run("podman", "import", f"--message={stand_in}", *changes, base / "base.tar", stand_in)
     file = checkout / CONTAINERFILE
-    # Earlier releases have no argument BASE.
-    run("podman", "tag", stand_in, BASE, *re.findall(r"FROM (python:\S+)", file.read_text()))
+    run("podman", "tag", stand_in, BASE)
     offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
     offline.append(f"--build-arg=BASE={BASE}")  # the stand-in cannot match a digest
     # The build stage has a tag so that pruning keeps its layers.

@@ -11,30 +11,31 @@ from pathlib import Path
 from tests.e2e.deploy.page import commands
 from tests.support.oracle import ROOT
 
-ENVIRONMENT = "opt/quorate"
+ENVIRONMENT, PYTHON = "opt/quorate", "opt/python"
+LIBRARY = "lib/python3.15"
 
 
 def run(*command: str | Path) -> None:
     subprocess.run(command, check=True)
 
 
-def install(root: Path, programs: Path, package: Path, python: Path, machine: str) -> None:
-    """Create a virtual environment in the guest. `python` runs on the host, and has the guest's Python version."""
-    environment, version = root / ENVIRONMENT, (root / "usr/bin/python3").readlink().name
+def install(root: Path, programs: Path, package: Path, machine: str) -> None:
+    """Create a virtual environment in the guest."""
+    environment, python = root / ENVIRONMENT, sys.executable
     (environment / "bin").mkdir(parents=True)
-    (environment / "bin/python").symlink_to("/usr/bin/python3")
-    (environment / "pyvenv.cfg").write_text("home = /usr/bin\n")
+    (environment / "bin/python").symlink_to(f"/{PYTHON}/bin/python3")
+    (environment / "pyvenv.cfg").write_text(f"home = /{PYTHON}/bin\n")
     for name in ("etcd", "etcdctl", "etcdutl", "quorate"):
         script = Path(shutil.copy(programs / name, environment / "bin"))
         script.write_text(f"#!/{ENVIRONMENT}/bin/python\n{script.read_text()}")
-    packages = environment / "lib" / version / "site-packages"
+    packages = environment / LIBRARY / "site-packages"
     options = ["-q", "--disable-pip-version-check", "--root-user-action=ignore", "--no-compile", "--only-binary=:all:"]
     options += [f"--platform=manylinux{glibc}_{machine}" for glibc in ("2014", "_2_24", "_2_28")]
     wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     run(python, "-m", "pip", "install", *options, "--target", packages, "-c", ROOT / "requirements.lock", *wanted)
     shutil.copytree(package, packages / "quorate")
     # Bytecode is portable, and the host writes it much faster.
-    run(python, "-m", "compileall", "-q", "-s", root, "-p", "/", packages, root / "usr/lib" / version)
+    run(python, "-m", "compileall", "-q", "-s", root, "-p", "/", packages, root / PYTHON / LIBRARY)
 
 
 def add_deployment(home: Path, programs: Path) -> None:
@@ -54,15 +55,13 @@ def build(guest: str, cache: Path, programs: Path, folder: Path) -> Path:
     (root / "etc/hostname").write_text("etcd1\n")
     (root / "etc/hosts").write_text("127.0.0.1 localhost etcd1\n")
     if guest == "amd64":
-        if (found := sysconfig.get_config_var("SOABI")) != "cpython-311-x86_64-linux-gnu":
-            sys.exit(f"The guest amd64 needs a build for Python 3.11 on x86-64, but .venv has {found}.")
-        install(
-            root, programs, programs.parent / "lib/python3.11/site-packages/quorate", Path(sys.executable), "x86_64"
-        )
+        if (found := sysconfig.get_config_var("SOABI")) != "cpython-315-x86_64-linux-gnu":
+            sys.exit(f"The guest amd64 needs a build for Python 3.15 on x86-64, but .venv has {found}.")
+        install(root, programs, programs.parent / LIBRARY / "site-packages/quorate", "x86_64")
         add_deployment(root / "root", programs)
         shutil.move(root / "root/check.service", root / "etc/systemd/system")
     else:
-        install(root, programs, ROOT / "src/quorate", cache / "python-3.13/bin/python", "aarch64")
+        install(root, programs, ROOT / "src/quorate", "aarch64")
         shutil.copy(ROOT / "tools/smoke.py", root / "root")
         (root / "sbin/init").symlink_to("/root/init.sh")
     disk.touch()

@@ -1,24 +1,26 @@
 #!/usr/bin/env bash
-# Download a guest's Debian system into the current folder, as root/, kernel and initrd: `system.sh amd64|arm64`.
+# Download a guest's Debian system and Python into the current folder, as root/, kernel and initrd: `system.sh amd64|arm64`.
 set -euo pipefail
 
 case $1 in
 amd64)
-    suite=bookworm variant=essential kernel=linux-image-cloud-amd64
+    suite=bookworm variant=essential kernel=linux-image-cloud-amd64 platform=linux-64
     packages=systemd-sysv,udev,dbus,passwd ;;
 arm64)  # only unpacked, so that the host runs no ARM64 program
-    suite=trixie variant=extract kernel=linux-image-arm64-16k
+    suite=trixie variant=extract kernel=linux-image-arm64-16k platform=linux-aarch64
     packages=base-files ;;
 esac
 
 # Use the host's mirror and proxy. The kernel is not installed, because that would build a large initrd.
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
 apt-config dump Acquire >apt.conf
-mmdebstrap --arch="$1" --variant=$variant --include="$packages,python3,libstdc++6,busybox-static" \
+mmdebstrap --arch="$1" --variant=$variant --include="$packages,libstdc++6,busybox-static" \
     --aptopt=apt.conf --dpkgopt=force-unsafe-io \
     --extract-hook="export APT_CONFIG=\$MMDEBSTRAP_APT_CONFIG
         apt-get download -qq \$(apt-cache depends $kernel | sed -n 's/.*Depends: //p')" \
     $suite root ${mirror:+"$mirror"}
+micromamba create -q -y --no-pyc --platform $platform -p "$PWD/root/opt/python" --relocate-prefix /opt/python \
+    -c conda-forge python=3.15
 
 mkdir -p package early/{dev,new}
 dpkg --fsys-tarfile linux-image-*.deb |

@@ -1,5 +1,5 @@
 name: Prepare the container
-description: Adds Python and micromamba to Go's image, and restores upstream's builds and the compiled objects.
+description: Adds Python, GCC, Node.js and micromamba to Go's image, and restores upstream's builds and the compiled objects.
 
 runs:
   using: composite
@@ -8,9 +8,17 @@ runs:
     - shell: bash
       run: |
         apt-get update -qq
-        apt-get install -y -qq --no-install-recommends python3-dev python3-venv bzip2 zstd
+        apt-get install -y -qq --no-install-recommends bzip2 zstd
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
     - uses: mamba-org/setup-micromamba@v3
+    # The builds of actions/setup-python need a newer C library than that of Debian 12.
+    - shell: bash
+      run: |
+        micromamba create -q -y -p /opt/tools -c conda-forge python=3.15 gcc=16
+        echo /opt/tools/bin >>"$GITHUB_PATH"
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 26
     - uses: actions/cache@v5
       with:
         path: |
@@ -19,7 +27,7 @@ runs:
           ~/.cache/quorate/suites-*
           ~/.cache/quorate/kubernetes-*
           ~/.cache/quorate/kwok-*
-        key: upstream-${{ github.job }}-${{ matrix.stage }}-${{ hashFiles('tests/upstream/*/go.sum') }}
+        key: upstream-${{ github.job }}-${{ matrix.stage }}-${{ hashFiles('tests/upstream/*/go.*') }}
     # An entry cannot be changed. After a change of the source, a job starts from its last entry, and saves a new one.
     - uses: actions/cache@v5
       with:

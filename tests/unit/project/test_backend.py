@@ -39,3 +39,10 @@ def test_installation_on_windows_names_the_client_package(requirements, monkeypa
         patch.setattr(sys, "platform", "win32")
         with pytest.raises(SystemExit, match="do not run on Windows; install quorate-client"):
             requirements()
+
+
+def test_older_python_is_refused_before_the_build(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "version_info", (3, 14, 0))
+        with pytest.raises(SystemExit, match=r"Python 3\.15 is required"):
+            runpy.run_path(str(ROOT / "tools/backend.py"))

@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -71,3 +72,23 @@ def test_checksums_cover_exactly_the_files_that_are_in_dist(tree):
         make(tree, "checksums")
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tree / "dist", text=True)
     assert checked == "a.whl: OK\nb.tar: OK\n"
+
+
+def refusal(tree, *arguments):
+    with pytest.raises(subprocess.CalledProcessError) as failed:
+        make(tree, *arguments)
+    output = failed.value.stdout + failed.value.stderr
+    (line,) = [each for each in output.splitlines() if not each.startswith("find:")]  # the tree lacks some files
+    return line
+
+
+@pytest.mark.parametrize("target", ["run", "test", "demo"])
+def test_older_python_gets_one_line(tree, target):
+    (tree / ".venv/lib/python3.11").mkdir(parents=True)
+    assert ".venv has python3.11; run `make clean`" in refusal(tree, target)
+
+    make(tree, "clean")
+    (tree / "sitecustomize.py").write_text("import sys; sys.version_info = (3, 14, 0)")
+    for python in (f"env PYTHONPATH=. {sys.executable}", "absent-python"):
+        assert "needs Python 3.15" in refusal(tree, target, f"PYTHON={python}")
+    assert not (tree / ".venv").exists()

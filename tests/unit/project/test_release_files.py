@@ -49,17 +49,14 @@ def test_nightly_workflow_can_run_every_platform():
     assert workflow["jobs"]["platforms"]["strategy"]["matrix"]["stage"] == list(stages)
 
 
-def test_classifiers_wheels_and_readme_name_the_python_versions_that_are_tested():
-    def versions(before, path):
-        return re.findall(rf"{before}(3\.\d+)", (ROOT / path).read_text())
-
-    tested = versions("python-", ".ci/run") + versions("smoke PY=", "tools/release_check.py")
-    tested += versions("NEWEST := ", "Makefile")
-    workflow = yaml.safe_load((ROOT / ".github/workflows/release.yaml").read_text())
-    assert workflow["jobs"]["wheel"]["strategy"]["matrix"]["python"] == tested
-    assert versions("Python :: ", "pyproject.toml") == tested
-    for page in ("README.md", "docs/start/install.md"):
-        assert f"Python {tested[0]} to {tested[-1]}" in (ROOT / page).read_text()
+def test_packages_image_workflows_and_manual_name_one_python_version():
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"].removeprefix(">=")
+    files = ["pyproject.toml", "packaging/client/pyproject.toml", "Makefile", "tools/backend.py", CONTAINERFILE]
+    files += ["README.md", "docs/start/install.md", "tests/guests/system.sh", ".github/actions/prepare/action.yaml"]
+    files += [f".github/workflows/{name}.yaml" for name in ("ci", "release", "scan")]
+    for file in files:
+        named = re.findall(r"python(?:-version)?[ :=>\"]*(3\.\d\d)", (ROOT / file).read_text(), re.IGNORECASE)
+        assert set(named) == {required}, file
 
 
 def test_image_names_the_debian_release_that_its_tests_use():
