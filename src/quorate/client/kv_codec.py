@@ -1,9 +1,9 @@
 """Encodes etcdctl's most frequent calls without protobuf, whose import takes longer than `etcdctl get`."""
 
-from types import SimpleNamespace
 lazy from collections.abc import Callable
 lazy from typing import Any, Final
 
+from quorate._typing import SimpleNamespace
 from quorate.base.protowire import FieldScanner, bytes_field, message_field, varint_field
 lazy from quorate.client.method import Method
 lazy from quorate.proto.rpc_pb2 import RangeResponse

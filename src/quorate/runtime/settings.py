@@ -4,8 +4,7 @@ The `etcd` command fills them from flags, the environment or a file. A program t
 
     MemberSettings(ServerConfig(name="a", data_dir="/tmp/a"), listen_client_urls=parse_urls(["http://127.0.0.1:2379"]))
 
-The flag table imports this module on every start, even for --help, so slow imports are lazy. A dataclass
-evaluates the annotations of its fields, so those that name a lazy import are quoted.
+The flag table imports this module on every start, even for --help, so slow imports are lazy.
 """
 
 import ipaddress
@@ -23,6 +22,11 @@ lazy from quorate.runtime.tls.info import TlsInfo
 lazy from quorate.runtime.tracing import TracingSettings
 lazy from quorate.server.boot.join import Registry
 lazy from quorate.storage.wal import has_segments
+
+# In the annotation of a dataclass's field, the lazy names themselves would be imported at once.
+type Discovery = Registry | None
+type Tls = TlsInfo
+type Tracing = TracingSettings | None
 
 
 def _no_tls() -> TlsInfo:
@@ -62,7 +66,7 @@ class MemberSettings:
 
     srv_domain: str = flag("discovery-srv", "string", "", "DNS srv domain used to bootstrap the cluster.")
     srv_name: str = flag("discovery-srv-name", "string", "", "Suffix to the dns srv name queried when bootstrapping.")
-    registry: "Registry | None" = None  # noqa: UP037
+    registry: Discovery = None
     """A discovery service that provides the initial members, instead of `initial_cluster`."""
 
     initial_cluster_token: str = flag("initial-cluster-token", "string", "etcd-cluster",
@@ -134,7 +138,7 @@ class MemberSettings:
         old="experimental-warning-unary-request-duration")
     """0 means 300 ms."""
 
-    tracing: "TracingSettings | None" = None  # noqa: UP037
+    tracing: Tracing = None
 
     backup_url: str = flag("backup-url", "string", "",
         "Back up continuously to this archive: a directory, s3://, gs:// or az://. Set the same URL on all members.")
@@ -161,10 +165,10 @@ class MemberSettings:
     audit_log_rules: str = flag("audit-log-rules", "string", "",
         "Rules that select audit records, such as 'skip prefix=/events/; skip user=monitor method=Put,Txn'.")
 
-    client_tls: "TlsInfo" = field(default_factory=_no_tls)  # noqa: UP037
+    client_tls: Tls = field(default_factory=_no_tls)
     """For the client and metrics listeners."""
 
-    peer_tls: "TlsInfo" = field(default_factory=_no_tls)  # noqa: UP037
+    peer_tls: Tls = field(default_factory=_no_tls)
     auto_tls: bool = flag("auto-tls", "bool", False, "Client TLS using generated certificates.")
     peer_auto_tls: bool = flag("peer-auto-tls", "bool", False,
         "Peer TLS using self-generated certificates if --peer-key-file and --peer-cert-file are not provided.")

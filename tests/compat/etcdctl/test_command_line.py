@@ -153,6 +153,7 @@ def test_get_imports_only_client_modules(clients: ClientComparison) -> None:
     loaded = set(ast.literal_eval(done.stdout.splitlines()[-1]))
     assert "quorate.cli.etcdctl.kv" in loaded
     assert not loaded & {"asyncio", "uvloop", "ssl", "grpc", "grpclib", "dns", "cryptography", "subprocess", "email"}
+    assert not loaded & {"typing", "types", "collections", "re"}
     packages = {name.split(".")[1] for name in loaded if name.startswith("quorate.")}
     assert packages <= {"_typing", "base", "cli", "client", "errors", "proto", "sched", "version", "wire"}
     base = {name.removeprefix("quorate.base.") for name in loaded if name.startswith("quorate.base.")}

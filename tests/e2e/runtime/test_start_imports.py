@@ -1,6 +1,7 @@
 """A member imports what its settings need before it serves, and nothing else: imports take most of its start."""
 
 import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -43,3 +44,11 @@ def test_member_with_a_broken_library_fails_before_it_serves(module: str, flags:
     assert done.returncode == 1
     assert "a broken library" in done.stderr
     assert "serving client traffic" not in done.stderr
+
+
+def test_help_imports_no_storage_or_tls() -> None:
+    """A dataclass resolves the lazy imports that its fields' annotations name."""
+    program = "import sys, quorate.cli.etcd.flags; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], env=environment(), text=True).split()
+    assert "quorate.runtime.settings" in loaded
+    assert not {"quorate.storage", "quorate.tls", "quorate.runtime.tracing"} & set(loaded)

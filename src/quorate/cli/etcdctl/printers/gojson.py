@@ -4,10 +4,10 @@ Keys are the protobuf field names. Zero values are omitted, bytes are base64, an
 """
 
 from binascii import b2a_base64
-from types import SimpleNamespace
 lazy from collections.abc import Callable
 lazy from typing import Any
 
+from quorate._typing import SimpleNamespace
 from quorate.base.gotext import to_json
 from quorate.cli.etcdctl.printers import Printer, write
 from quorate.proto.fields import is_repeated
