@@ -396,8 +396,8 @@ def maintenance(client: Client) -> Lines:
     for name, fields in alarms.items():
         lines.append((f"alarm {name}", call("Alarm", pb.AlarmRequest(**fields), pb.AlarmResponse)))
     errors = call("Status", pb.StatusRequest(), pb.StatusResponse)["errors"]
-    # etcd 3.5 ends each error with a space.
-    lines.append(("status with an alarm", [error.rstrip() for error in errors]))
+    # etcd 3.5 ends each error with a space. Later ones have one or two between the fields, depending on the binary.
+    lines.append(("status with an alarm", [error.split() for error in errors]))
     corrupt = {
         "put": (KV + "Put", pb.PutRequest(key=b"m"), pb.PutResponse),
         "delete": (KV + "DeleteRange", pb.DeleteRangeRequest(key=b"m"), pb.DeleteRangeResponse),

@@ -32,7 +32,8 @@ def lines_of(member: Member, message: str) -> list[dict[str, Any]]:
     for text in member.log().splitlines():
         if member.kind != "quorate" and not text.startswith("{"):
             continue  # Upstream's gRPC library writes lines that are not JSON.
-        line = json.loads(text)
+        # Go's protobuf text has one or two spaces between fields, depending on the binary.
+        line = json.loads(text if member.kind == "quorate" else text.replace("  ", " "))
         assert {"level", "ts", "caller", "msg"} <= set(line), text
         if line["msg"] == message:
             found.append({name: value for name, value in line.items() if name not in VARYING_FIELDS})

@@ -133,7 +133,7 @@ class Machine:
         prefix = Path(sys.prefix)
         private_parents = [
             str(path)
-            for place in (prefix, Path(sys.executable).resolve())
+            for place in (prefix, Path(sys.base_prefix), Path(sys.executable).resolve())
             for path in reversed(place.parents)
             if not path.stat().st_mode & 1
         ]

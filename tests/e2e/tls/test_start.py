@@ -4,6 +4,7 @@ This covers error messages, the certificates that auto TLS generates, and the pe
 """
 
 import json
+import re
 import subprocess
 import urllib.request
 from collections.abc import Sequence
@@ -131,7 +132,10 @@ def test_invalid_tls_flags_fail_startup_with_upstream_errors(pki: Path, tmp_path
         results = pool.map(lambda job: fatal_errors(run(job[0], CASES[job[1]], pki, tmp_path / "-".join(job))), jobs)
         found = dict(zip(jobs, results, strict=True))
     for name in CASES:
-        assert found["quorate", name] == found["upstream", name], name
+        status, errors = found["upstream", name]
+        # Go 1.27 appends a cause that the released etcd, built with Go 1.26, does not print.
+        errors = [(message, re.sub(r"(?<=failed to parse private key): .*", "", error)) for message, error in errors]
+        assert found["quorate", name] == (status, errors), name
         assert found["quorate", name][0] != 0, name
 
 
