@@ -27,7 +27,10 @@ def in_thread[*Arguments, T](function: Callable[[*Arguments], T], *args: *Argume
             except BaseException as error:
                 result.set_exception(error)
 
-    threading.Thread(target=run, name="quorate-client-worker", daemon=True).start()
+    try:
+        threading.Thread(target=run, name="quorate-client-worker", daemon=True).start()
+    except RuntimeError:  # the process has reached its limit of threads
+        run()
     return asyncio.wrap_future(result)
 
 

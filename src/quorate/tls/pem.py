@@ -15,7 +15,6 @@ from functools import lru_cache
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from quorate.tls import TlsError
 from quorate.tls._serialization import load_der_private_key, load_der_public_key
@@ -88,8 +87,9 @@ def readable_certificates(pem: bytes) -> list[Certificate]:
 
 
 def system_roots() -> list[Certificate]:
-    """Return the system's CAs from where Go or this Python looks for them, or from SSL_CERT_FILE and SSL_CERT_DIR.
+    """Return the system's CAs from where Go looks for them, or from SSL_CERT_FILE and SSL_CERT_DIR.
 
+    Python's own CAs count only if the system has none, because they may include one that an administrator has removed.
     On Windows, they are the trusted roots of the certificate store, and these variables add to them.
     """
     return _system_roots(os.environ.get("SSL_CERT_FILE", ""), os.environ.get("SSL_CERT_DIR", ""))
@@ -105,9 +105,10 @@ def _system_roots(file: str, directories: str) -> list[Certificate]:
                 contents.append(_pem("CERTIFICATE", content))
         usual_files, usual_directories = [], []  # any user can create C:\etc\ssl
     else:
-        python = ssl.get_default_verify_paths()
-        usual_files = [*_SYSTEM_FILES, python.openssl_cafile]
-        usual_directories = [*_SYSTEM_DIRECTORIES, python.openssl_capath]
+        usual_files, usual_directories = [*_SYSTEM_FILES], [*_SYSTEM_DIRECTORIES]
+        if not any(map(os.path.exists, usual_files)):
+            python = ssl.get_default_verify_paths()
+            usual_files, usual_directories = [python.openssl_cafile], [*usual_directories, python.openssl_capath]
     paths = [file] if file else usual_files
     for directory in directories.split(os.pathsep) if directories else usual_directories:
         with suppress(OSError):
@@ -156,6 +157,8 @@ class KeyPair:
         The paths name pipes that hold what was checked, as clean PEM. The original files are used where /dev/fd does
         not exist, or if the chain does not fit into a pipe.
         """
+        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
         key = self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         self._load(loader, key, cert_file, key_file)
 

@@ -1,13 +1,17 @@
-"""Which CAs the client trusts on Windows, and how it reports a module that a platform cannot import."""
+"""Which CAs the client trusts, and how it reports a module that a platform cannot import."""
 
+import asyncio
 import ssl
 import subprocess
 import sys
+import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trustme
 
+from quorate.client.process import in_thread
 from quorate.tls import pem
 from tests.support.oracle import environment
 
@@ -45,3 +49,25 @@ def test_import_error_shows_an_attribute_that_the_platform_lacks() -> None:
         [sys.executable, "-c", program], env=environment(), capture_output=True, text=True, check=False, timeout=60
     )
     assert "module 'asyncio' has no attribute 'Protocol'" in done.stderr.splitlines()[-1]
+
+
+def test_own_cas_of_python_count_only_if_the_system_has_none(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    def trusted() -> list[str]:
+        return [each.attribute("O")[0] for each in pem._system_roots.__wrapped__("", "")]
+
+    paths = ssl.get_default_verify_paths()._replace(openssl_cafile=str(tmp_path / "python"), openssl_capath="absent")
+    monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: paths)
+    monkeypatch.setattr(pem, "_SYSTEM_FILES", [str(tmp_path / "system")])
+    monkeypatch.setattr(pem, "_SYSTEM_DIRECTORIES", [])
+    for name in ("python", "system"):
+        trustme.CA(organization_name=name).cert_pem.write_to_path(tmp_path / name)
+        assert trusted() == [name]
+
+
+def test_work_for_a_thread_runs_in_place_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def work() -> int:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+            return await in_thread(threading.get_ident)
+
+    assert asyncio.run(work()) == threading.get_ident()
