@@ -11,6 +11,8 @@ loads this module by its entry point in every project of the environment, so it 
 test uses a fixture. `-p no:quorate_pytest` disables it.
 """
 
+from __future__ import annotations  # pytest before 8.4.2 evaluates the annotations of fixtures
+
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

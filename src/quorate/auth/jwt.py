@@ -18,11 +18,6 @@ import warnings
 from collections.abc import Callable
 from typing import Any, Final
 
-lazy from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-lazy from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
-lazy from cryptography.x509 import load_pem_x509_certificate
-lazy from jwt.algorithms import get_default_algorithms
-
 from quorate.auth.tokens import Claim, Tokens
 from quorate.base.gobase64 import decode_raw_url
 from quorate.base.units import SECOND
@@ -59,6 +54,8 @@ class JwtTokens(Tokens):
 
     def __init__(self, loop: Loop, method: str, private: bytes, public: bytes, ttl_ns: int) -> None:
         """`private` and `public` are the files' contents, b"" for none; for HS* `private` is the shared secret."""
+        from jwt.algorithms import get_default_algorithms
+
         self._loop = loop
         self._method = method
         self._ttl_ns = ttl_ns
@@ -163,6 +160,8 @@ def _load_keys(method: str, private: bytes, public: bytes) -> tuple[Any, Any]:
 
 def _load(load: Callable[[bytes], Any], data: bytes, method: str, kind: str) -> Any:
     """Return a key of the right type. Raises KeyProblem."""
+    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+
     types: dict[str, tuple[str, tuple[type, type]]] = {
         "RS": ("RSA", (rsa.RSAPrivateKey, rsa.RSAPublicKey)),
         "PS": ("RSA", (rsa.RSAPrivateKey, rsa.RSAPublicKey)),
@@ -187,10 +186,15 @@ def _load(load: Callable[[bytes], Any], data: bytes, method: str, kind: str) -> 
 
 
 def _private_key(data: bytes) -> Any:
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
     return load_pem_private_key(data, password=None)
 
 
 def _public_key(data: bytes) -> Any:
+    from cryptography.hazmat.primitives.serialization import load_pem_public_key
+    from cryptography.x509 import load_pem_x509_certificate
+
     if b"CERTIFICATE" in data:
         return load_pem_x509_certificate(data).public_key()
     return load_pem_public_key(data)

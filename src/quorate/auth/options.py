@@ -13,7 +13,6 @@ from quorate.auth.tokens import SimpleTokens, Tokens
 from quorate.base.gotext import parse_duration
 from quorate.base.units import SECOND
 from quorate.interfaces import Disk, Log, Loop
-lazy from quorate.auth.jwt import METHODS, JwtTokens, KeyProblem
 
 _CALLER: Final = "auth/store.go"
 _DEFAULT_SIMPLE_TTL_S: Final = 300
@@ -50,6 +49,8 @@ def make_tokens(option: str, simple_ttl_s: int, loop: Loop, disk: Disk, log: Log
 
 
 def _make_jwt(given: dict[str, str], loop: Loop, disk: Disk, log: Log) -> Tokens:
+    from quorate.auth.jwt import METHODS, JwtTokens, KeyProblem
+
     caller = "auth/jwt.go"
     try:
         ttl_ns = parse_duration(given["ttl"]) if given.get("ttl") else _DEFAULT_JWT_TTL_NS

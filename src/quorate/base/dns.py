@@ -14,13 +14,13 @@ import os
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
-lazy from dns.exception import DNSException, Timeout
-lazy from dns.resolver import NXDOMAIN, Answer, NoAnswer, NoResolverConfiguration, Resolver
-
 from quorate.base.addresses import Address, parse_address
+
+if TYPE_CHECKING:
+    from dns.resolver import Answer, Resolver
 
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
 HOSTS_FILE: Final = "/etc/hosts"
@@ -132,22 +132,27 @@ class Names:
         return _names_in_hosts_file(ip) or [str(each) for each in self._query(f"{ip.reverse_pointer}.", "PTR")]
 
     def _query(self, name: str, kind: str) -> Answer:
+        import dns.exception
+        import dns.resolver
+
         resolver, where = self._resolver()
         # Go tries the next name after any failure, but dnspython only after NXDOMAIN.
         for each in _names_to_try(name, resolver):
             try:
                 return resolver.resolve(each, kind)
-            except NXDOMAIN, NoAnswer:
+            except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
                 reason = "no such host"
-            except Timeout:
+            except dns.exception.Timeout:
                 reason = "i/o timeout"
-            except DNSException:
+            except dns.exception.DNSException:
                 reason = "server misbehaving"
         raise LookupFailedError(f"lookup {name}{where}: {reason}")
 
     def _resolver(self) -> tuple[Resolver, str]:
         """Return the resolver, and its server's address as a suffix for error messages."""
-        resolver = Resolver(configure=False)
+        import dns.resolver
+
+        resolver = dns.resolver.Resolver(configure=False)
         if self.nameserver:
             host, _, port = self.nameserver.rpartition(":")
             resolver.nameservers = [host.strip("[]")]
@@ -156,7 +161,7 @@ class Names:
             try:
                 with open(RESOLV_CONF, errors="replace") as file:
                     resolver.read_resolv_conf(io.StringIO("".join(filter(_is_usable, file))))
-            except OSError, NoResolverConfiguration:
+            except OSError, dns.resolver.NoResolverConfiguration:
                 resolver.nameservers = ["127.0.0.1"]
         resolver.timeout = QUERY_TIMEOUT_S
         resolver.lifetime = LOOKUP_TIMEOUT_S

@@ -16,7 +16,6 @@ from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
-lazy import asyncio
 
 from quorate.base.addresses import Address, parse_address
 from quorate.base.dns import dial_error, join_host_port, lookup_failed
@@ -75,6 +74,8 @@ class Proxy:
         self, target: tuple[str, int] | None, source: tuple[str, int] | None = None, address: str = ""
     ) -> socket.socket:
         """Like `connect`, for asyncio. `address` is the proxy's IP address, if the caller has resolved it."""
+        import asyncio
+
         loop = asyncio.get_running_loop()
         with self._errors():
             steps = self._handshake(target)

@@ -4,16 +4,10 @@ Reading order: `framework` (how commands are declared, parsed and run), `etcd` (
 (the client), `etcdutl` (offline tools), `quorate` (the entry point for everything that Quorate adds), `certs` and
 `benchmark`. The module `srv` finds endpoints through DNS SRV records, for etcdctl and the proxies.
 
-The entry points import their programs lazily, so that `explain_crashes` also covers those imports.
+The entry points import their programs late, so that `explain_crashes` also covers those imports.
 """
 
 import sys
-
-lazy from quorate.base.python_variables import crash_advice
-lazy from quorate.cli.benchmark.main import main as benchmark_main
-lazy from quorate.cli.etcdctl.main import main as etcdctl_main
-lazy from quorate.cli.etcdutl.main import main as etcdutl_main
-lazy from quorate.cli.quorate.main import main as quorate_main
 
 
 def explain_crashes() -> None:
@@ -21,6 +15,8 @@ def explain_crashes() -> None:
 
     def uncaught(kind: type[BaseException], error: BaseException, _trace: object) -> None:
         sys.__excepthook__(kind, error, error.__traceback__)
+        from quorate.base.python_variables import crash_advice
+
         if isinstance(error, Exception) and (advice := crash_advice()):
             print(advice, file=sys.stderr)
 
@@ -29,19 +25,27 @@ def explain_crashes() -> None:
 
 def run_quorate() -> None:
     explain_crashes()
-    quorate_main()
+    from quorate.cli.quorate.main import main
+
+    main()
 
 
 def run_etcdctl() -> None:
     explain_crashes()
-    etcdctl_main()
+    from quorate.cli.etcdctl.main import main
+
+    main()
 
 
 def run_etcdutl() -> None:
     explain_crashes()
-    etcdutl_main()
+    from quorate.cli.etcdutl.main import main
+
+    main()
 
 
 def run_benchmark() -> None:
     explain_crashes()
-    benchmark_main()
+    from quorate.cli.benchmark.main import main
+
+    main()

@@ -10,46 +10,51 @@ Reading order:
 - The process: `fork`, and `process` (exit and green threads).
 - For etcdctl: `direct` (a connection without asyncio), `kv_codec` (messages without protobuf).
 
-Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
+Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio. They
+are not lazy imports, which would keep a name that a test has mocked.
 """
 
-lazy from quorate.client.aio import Client
-lazy from quorate.client.blocking import (
-    BlockingBarrier,
-    BlockingClient,
-    BlockingElection,
-    BlockingLease,
-    BlockingLock,
-    BlockingMirror,
-    BlockingScan,
-    BlockingTransaction,
-    BlockingTransactions,
-    BlockingWatcher,
-)
-lazy from quorate.client.errors import (
-    ClosedError,
-    CompactedError,
-    DeadlineError,
-    EtcdError,
-    LeaseLostError,
-    NoLeaderError,
-    PermissionDeniedError,
-    RestoredError,
-    SnapshotError,
-)
-lazy from quorate.client.lease import Lease
-lazy from quorate.client.mirror import Mirror
-lazy from quorate.client.recipes import (
-    Barrier,
-    Election,
-    Lock,
-    Transaction,
-    Transactions,
-)
-lazy from quorate.client.scan import Scan
-lazy from quorate.client.target import TlsOptions
-lazy from quorate.client.watch import WatchBatch, Watcher
-lazy from quorate.proto.kv_pb2 import Event, KeyValue
+from importlib import import_module
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from quorate.client.aio import Client
+    from quorate.client.blocking import (
+        BlockingBarrier,
+        BlockingClient,
+        BlockingElection,
+        BlockingLease,
+        BlockingLock,
+        BlockingMirror,
+        BlockingScan,
+        BlockingTransaction,
+        BlockingTransactions,
+        BlockingWatcher,
+    )
+    from quorate.client.errors import (
+        ClosedError,
+        CompactedError,
+        DeadlineError,
+        EtcdError,
+        LeaseLostError,
+        NoLeaderError,
+        PermissionDeniedError,
+        RestoredError,
+        SnapshotError,
+    )
+    from quorate.client.lease import Lease
+    from quorate.client.mirror import Mirror
+    from quorate.client.recipes import (
+        Barrier,
+        Election,
+        Lock,
+        Transaction,
+        Transactions,
+    )
+    from quorate.client.scan import Scan
+    from quorate.client.target import TlsOptions
+    from quorate.client.watch import WatchBatch, Watcher
+    from quorate.proto.kv_pb2 import Event, KeyValue
 
 __all__ = [
     "Barrier",
@@ -86,3 +91,18 @@ __all__ = [
     "WatchBatch",
     "Watcher",
 ]
+
+
+# together they hold every public name; cheapest first
+_MODULES = ("errors", "target", "watch", "recipes", "aio", "blocking")
+
+
+def __getattr__(name: str) -> object:
+    for module in _MODULES if name in __all__ else ():
+        try:
+            found = getattr(import_module(f"{__name__}.{module}"), name, None)
+        except AttributeError as error:  # `from ... import` would discard it, and report a missing name
+            raise ImportError(f"cannot import {__name__}.{module}: {error}") from error
+        if found is not None:
+            return found
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

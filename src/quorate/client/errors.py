@@ -15,7 +15,6 @@ lazy from typing import Final
 
 from quorate import errors
 from quorate.errors import RpcError
-lazy from quorate.base.tls_errors import go_error_text
 
 
 class EtcdError(Exception):
@@ -113,6 +112,8 @@ def deadline_error(dial_error: OSError | None = None) -> EtcdError:
     """Return the error for a call that timed out before it was sent. `dial_error` is the last connection error."""
     text = "context deadline exceeded"
     if dial_error is not None:
+        from quorate.base.tls_errors import go_error_text
+
         text += f": last connection error: {go_error_text(dial_error)}"
     return DeadlineError(text, False)
 
@@ -131,6 +132,8 @@ class GreetingError(OSError):
     """
 
     def __init__(self, reason: BaseException | None) -> None:
+        from quorate.base.tls_errors import go_error_text
+
         super().__init__(f"error reading server preface: {go_error_text(reason) if reason is not None else 'EOF'}")
 
 

@@ -10,7 +10,7 @@ import hashlib
 import os
 import sys
 from contextlib import suppress
-lazy from asyncio import timeout
+from typing import TYPE_CHECKING
 
 from quorate import errors
 from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
@@ -19,8 +19,9 @@ from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
-lazy from quorate.client.channel import Channel
-lazy from quorate.client.process import in_thread
+
+if TYPE_CHECKING:
+    from quorate.client.channel import Channel
 
 ATTEMPTS = 4
 _WRITEBACK_BYTES = 8 << 20
@@ -160,6 +161,10 @@ async def save_snapshot(channel: Channel, path: str, connect_s: float) -> int:
 
 
 async def _attempt(channel: Channel, path: str, connect_s: float) -> int:
+    from asyncio import timeout  # imported late, because etcdctl uses this module without asyncio
+
+    from quorate.client.process import in_thread
+
     try:
         async with timeout(connect_s):
             link, stream = await channel.stream(SNAPSHOT)

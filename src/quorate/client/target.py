@@ -11,8 +11,9 @@ lazy import socket
 lazy import ssl
 lazy from collections.abc import Callable, Iterable, Sequence
 
-lazy from quorate.base.http_proxy import Proxy, grpc_proxy_for
-lazy from quorate.tls.client import VerifyingContext
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from quorate.base.http_proxy import Proxy
 
 
 class TlsOptions:
@@ -54,6 +55,8 @@ class TlsOptions:
 
     def context(self) -> ssl.SSLContext:
         """Return an SSL context that verifies servers by Go's rules. Raises `OSError`, naming an unusable file."""
+        from quorate.tls.client import VerifyingContext
+
         context = VerifyingContext()
         context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES:AES:@SECLEVEL=1")
         context.set_alpn_protocols(["h2"])
@@ -94,6 +97,8 @@ class Target:
 
         A unix socket's certificate may name "localhost" or, as in etcd's client, the file without any ":port".
         """
+        from quorate.tls.client import VerifyingContext
+
         context = options.context()
         if self.path and not options.server_name and isinstance(context, VerifyingContext):
             context.other_host = os.path.basename(self.path).rsplit(":", 1)[0]
@@ -109,6 +114,8 @@ class Target:
             return None
         if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
             return None
+        from quorate.base.http_proxy import grpc_proxy_for
+
         if self.first is not None and not self.first.path and self.first.proxy() is None:
             return None
         return grpc_proxy_for(self.host, self.port)

@@ -7,9 +7,7 @@ the operation and the server, never keys or values. Streams (watches, keepalives
 import sys
 from collections.abc import Coroutine
 from functools import cache
-from typing import Any
-
-lazy from opentelemetry.trace import SpanKind, StatusCode, Tracer, get_tracer
+from typing import TYPE_CHECKING, Any
 
 from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError
@@ -17,6 +15,9 @@ from quorate.client.method import Message, Method
 from quorate.client.target import parse_target
 from quorate.errors import CODE_NAMES
 from quorate.version import VERSION
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import Tracer
 
 
 class TracedChannel(Channel):
@@ -32,6 +33,8 @@ class TracedChannel(Channel):
     async def _traced[Answer](
         self, method: Method[Answer], endpoint: str | None, call: Coroutine[Any, Any, Answer]
     ) -> Answer:
+        from opentelemetry.trace import SpanKind, StatusCode
+
         operation = method.path.rpartition(b"/")[2].decode()
         server = _server(endpoint or self.endpoint)
         with _tracer().start_as_current_span(
@@ -54,6 +57,8 @@ class TracedChannel(Channel):
 
 @cache
 def _tracer() -> Tracer:
+    from opentelemetry.trace import get_tracer
+
     return get_tracer("quorate.client", VERSION)
 
 

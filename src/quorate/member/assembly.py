@@ -21,7 +21,7 @@ the status that keeps a member from serving data that is in doubt.
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.api.served_calls import refuse_while_waiting
 from quorate.api.services import Services
@@ -40,7 +40,9 @@ from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.state import CLOSING, REMOVED, SERVING, STOPPED, ServingState
 from quorate.wire.rpc import Method, Router
-lazy from quorate.auto_membership.startup import Startup
+
+if TYPE_CHECKING:
+    from quorate.auto_membership.startup import Startup
 
 OPTIONAL_PARTS: Final = [
     "audit",  # records a gap, and needs no backoff
@@ -84,6 +86,8 @@ class Assembly:
             Quarantine(host.disk, host.config.snap_dir).check_copy(host.options.force_new_cluster)
             self.run(self.load())
             return
+        from quorate.auto_membership.startup import Startup
+
         startup = Startup(self._loop, host.disk, host.log, host.config, host.options, host.backups)
         startup.begin()
         self.startup = startup

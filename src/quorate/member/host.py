@@ -1,6 +1,7 @@
 """What an `Assembly` needs from the machine that runs it. The methods are in the order in which it calls them."""
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from quorate.api.services import Services
 from quorate.api.watch import DEFAULT_PROGRESS_NS
@@ -14,7 +15,9 @@ from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpHandler
-lazy from quorate.auto_membership.empty import Backups
+
+if TYPE_CHECKING:
+    from quorate.auto_membership.empty import Backups
 
 
 class Host:

@@ -15,13 +15,15 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
-from typing import IO, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 from quorate.base.bugs import HEADLINE
 from quorate.base.python_variables import crash_advice
 from quorate.base.units import SECOND
 from quorate.interfaces import Log, Timer
-lazy from quorate.runtime.loop import UvLoop
+
+if TYPE_CHECKING:
+    from quorate.runtime.loop import UvLoop
 
 POLL_INTERVAL_NS: Final = SECOND // 10
 SILENT_POLL_NS: Final = 3 * SECOND // 2  # for a child that writes nothing

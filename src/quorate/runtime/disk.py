@@ -396,7 +396,7 @@ class OsDisk(Disk):
 
     @_storage
     def remove_tree(self, path: str) -> None:
-        import shutil  # 0.4 MB that a member rarely needs; a lazy import could keep the module of pyfakefs
+        import shutil  # with its compression libraries, 0.4 MB that a member rarely needs
 
         try:
             shutil.rmtree(path)

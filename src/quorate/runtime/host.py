@@ -38,7 +38,6 @@ from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.web import HttpHandler
-lazy from quorate.runtime.startup.archive import ArchiveProcess
 
 UNARY_WARNING_NS: Final = 300 * MILLISECOND
 # Their calls wait for other clients, so their duration is not a latency.
@@ -84,6 +83,8 @@ class OsHost(Host):
         if settings.auto_membership:
             self.loop.on_fatal = self.assembly.record_failure
         if settings.auto_membership and settings.backup_url:
+            from quorate.runtime.startup.archive import ArchiveProcess
+
             own_urls = self.options.initial_cluster.get(self.config.name, [])
             self.backups = self._open.enter_context(closing(ArchiveProcess(settings, self.loop, self.log, own_urls)))
 

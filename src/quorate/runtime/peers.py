@@ -7,7 +7,7 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from quorate.base.dns import LookupFailedError, dial_error, join_host_port
 from quorate.base.http_proxy import Proxy, proxy_for
@@ -22,7 +22,9 @@ from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.runtime.tls.pipe import ClientPipe
 from quorate.sched.limits import Limits
 from quorate.sched.scheduler import CONSENSUS
-lazy from quorate.runtime.tls.contexts import ClientContext
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext
 
 DIAL_S: Final = 1.0
 

@@ -5,8 +5,7 @@ import ssl
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final
-lazy from http.client import HTTPConnection, HTTPException  # 0.5 MB that only a joining member needs
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.dns import LookupFailedError, Names, dial_error, lookup_failed
 from quorate.base.http_proxy import proxy_for
@@ -17,7 +16,11 @@ from quorate.interfaces import Log
 from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.boot.url_compare import Resolve, ResolveError
 from quorate.tls import TlsError
-lazy from quorate.runtime.tls.contexts import ClientContext
+
+if TYPE_CHECKING:
+    import http.client
+
+    from quorate.runtime.tls.contexts import ClientContext
 
 MAX_RESPONSE_BYTES: Final = 16 << 20
 THREADS_MAX: Final = 16
@@ -65,6 +68,9 @@ class RemotePeers(PeerProbe):
             return list(pool.map(lambda url: self._get(url, path, limit_ns / SECOND, headers or {}, body), urls))
 
     def _get(self, text: str, path: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
+        # 0.5 MB that only a joining member needs. While another thread imports it, `http.client` may still be unset.
+        from http.client import HTTPConnection, HTTPException
+
         try:
             url = parse_url(text)
             host, port = (url.host.partition(":")[0], "0") if url.is_unix else url.host_port()
@@ -104,7 +110,7 @@ class RemotePeers(PeerProbe):
         """Return why the last request to a URL failed."""
         return self._failures[url]
 
-    def _secure(self, connection: HTTPConnection) -> None:
+    def _secure(self, connection: http.client.HTTPConnection) -> None:
         """Connect and verify the server. Raises OSError or TlsError."""
         tls = self._tls()
         context = tls.blocking()

@@ -5,7 +5,7 @@ configureClientListeners). All files are checked before the data directory is lo
 the client port only when it is ready to serve.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.start_error import StartError
 from quorate.base.urls import Url
@@ -16,8 +16,9 @@ from quorate.runtime.tls.ciphers import check_http2, check_names
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.serve import ON_CLIENTS, ON_PEERS, TlsGate
 from quorate.tls import TlsError
-lazy from quorate.runtime.tls.contexts import ClientContext, ServerContext
-lazy from quorate.runtime.tls.selfcert import self_signed
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import ClientContext, ServerContext
 
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
@@ -46,11 +47,15 @@ class Security:
 
     def dialing(self) -> ClientContext:
         """Return the context for connections to other members, after `prepare_peers`. Raises StartError or TlsError."""
+        from quorate.runtime.tls.contexts import ClientContext
+
         if self._dialing is None:
             self._dialing = ClientContext(self._settings.peer_tls, self._log)
         return self._dialing
 
     def _serving(self, info: TlsInfo) -> ServerContext:
+        from quorate.runtime.tls.contexts import ServerContext
+
         return ServerContext(info, self._log)
 
     def prepare_peers(self) -> None:
@@ -127,6 +132,8 @@ class Security:
         if not given.empty:
             self._log.warn(_CONFIG, f"ignoring {what} auto TLS since certs given")
             return given
+        from quorate.runtime.tls.selfcert import self_signed
+
         settings = self._settings
         directory = f"{settings.server.data_dir}/fixtures/{what}"
         try:

@@ -4,32 +4,35 @@ The `etcd` command fills them from flags, the environment or a file. A program t
 
     MemberSettings(ServerConfig(name="a", data_dir="/tmp/a"), listen_client_urls=parse_urls(["http://127.0.0.1:2379"]))
 
-The flag table imports this module on every start, even for --help, so slow imports are lazy.
+The flag table imports this module on every start, even for --help, so slow imports are deferred.
 """
 
 import ipaddress
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from quorate.base.flag import flag
 from quorate.base.units import HOUR, SECOND
 from quorate.base.urls import Url, parse_urls
 from quorate.sched.limits import STREAMS_BASE
 from quorate.server.shared.config import ServerConfig
-lazy from quorate.runtime.disk import OsDisk
-lazy from quorate.runtime.tls.info import TlsInfo
-lazy from quorate.runtime.tracing import TracingSettings
-lazy from quorate.server.boot.join import Registry
-lazy from quorate.storage.wal import has_segments
 
-# In the annotation of a dataclass's field, the lazy names themselves would be imported at once.
+if TYPE_CHECKING:
+    from quorate.runtime.tls.info import TlsInfo
+    from quorate.runtime.tracing import TracingSettings
+    from quorate.server.boot.join import Registry
+
+# Unlike the names themselves, these are defined when `inspect.signature` evaluates the fields' annotations.
 type Discovery = Registry | None
 type Tls = TlsInfo
 type Tracing = TracingSettings | None
 
 
 def _no_tls() -> TlsInfo:
+    from quorate.runtime.tls.info import TlsInfo
+
     return TlsInfo()
 
 
@@ -218,6 +221,9 @@ def has_identity_without_recipient(settings: MemberSettings) -> bool:
 
 def member_has_data(settings: MemberSettings) -> bool:
     """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
+    from quorate.runtime.disk import OsDisk
+    from quorate.storage.wal import has_segments
+
     with suppress(OSError):
         return os.path.isdir(settings.server.member_dir) and has_segments(OsDisk(), settings.server.wal_dir)
     return False

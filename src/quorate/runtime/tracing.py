@@ -11,14 +11,15 @@ Source: etcd's server/embed/config_tracing.go; otelgrpc for the attributes.
 import re
 import threading
 from dataclasses import dataclass
-from typing import Any, Final
-
-lazy from opentelemetry.trace import Span, SpanKind, Status, StatusCode, Tracer
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.base.start_error import StartError
 from quorate.errors import CODE_NAMES
 from quorate.sched.supervisor import Supervisor
 from quorate.wire.rpc import CallObserver, Method, ServerCall
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import Span, Tracer
 
 MILLION: Final = 1_000_000
 FLUSH_S: Final = 2.0
@@ -57,6 +58,8 @@ class Tracing(CallObserver):
         self._part.run(self._start_span, call, method)
 
     def _start_span(self, call: ServerCall, method: Method) -> None:
+        from opentelemetry.trace import SpanKind
+
         carrier = {}
         for name in _CARRIED:
             value = call.metadata(name.encode())
@@ -75,6 +78,8 @@ class Tracing(CallObserver):
         self._part.run(self._end_span, call, code)
 
     def _end_span(self, call: ServerCall, code: int) -> None:
+        from opentelemetry.trace import Status, StatusCode
+
         span = self._spans.pop(call, None)
         if span is not None:
             span.set_attribute("rpc.response.status_code", _status_name(code))

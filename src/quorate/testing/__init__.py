@@ -10,8 +10,23 @@ Reading order: `member`, `keywords` (its settings), `ports`, `cluster` (several 
 pytest plugin `quorate_pytest`).
 """
 
-# Lazy, so that importing `quorate.testing.fixtures` does not load the server.
-lazy from quorate.testing.cluster import EmbeddedCluster
-lazy from quorate.testing.member import EmbeddedMember
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from quorate.testing.cluster import EmbeddedCluster
+    from quorate.testing.member import EmbeddedMember
+else:
+
+    def __getattr__(name: str) -> object:
+        # Loaded on first use, so that importing `quorate.testing.fixtures` does not load the server.
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        module = f"{__name__}.{'cluster' if name == 'EmbeddedCluster' else 'member'}"
+        try:
+            return getattr(import_module(module), name)
+        except AttributeError as error:  # `from ... import` would discard it, and report a missing name
+            raise ImportError(f"cannot import {module}: {error}") from error
+
 
 __all__ = ["EmbeddedCluster", "EmbeddedMember"]

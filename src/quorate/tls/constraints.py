@@ -5,7 +5,6 @@ A chain starts with the leaf and ends with the trusted certificate.
 
 from collections.abc import Sequence
 from ipaddress import ip_address
-lazy from urllib.parse import urlsplit
 
 from quorate.base.addresses import parse_address
 from quorate.base.gotext import quote
@@ -63,6 +62,8 @@ def _domain(kind: int, name: str) -> str | None:
         if not local:
             return None
     elif kind == URI:
+        from urllib.parse import urlsplit
+
         try:
             name = urlsplit(name).hostname or ""
         except ValueError:

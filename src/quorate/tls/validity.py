@@ -3,13 +3,12 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from typing import TYPE_CHECKING
 
 from quorate.tls import TlsError
-lazy from quorate.tls.certificate import CLIENT_AUTH, Certificate
-lazy from quorate.tls.pem import certificates_in, read_file
-lazy from quorate.tls.signature import signature_problem
 
-type Chain = tuple[Certificate, ...]  # in a field's annotation, `Certificate` itself would be imported at once
+if TYPE_CHECKING:
+    from quorate.tls.certificate import Certificate
 
 
 @dataclass(frozen=True)
@@ -19,7 +18,7 @@ class Validity:
     begin: datetime
     end: datetime
     authority: str = ""  # the intermediate CA that expires first; empty if the leaf certificate does
-    chain: Chain = field(default=(), compare=False, repr=False)
+    chain: tuple[Certificate, ...] = field(default=(), compare=False, repr=False)
 
     @classmethod
     def of(cls, *chain: Certificate) -> Validity:
@@ -33,6 +32,8 @@ class Validity:
         """Return the validity of the chain that a server sent; None if it is empty or malformed."""
         if not chain:
             return None
+        from quorate.tls.certificate import Certificate
+
         try:
             return cls.of(*map(Certificate, chain))
         except TlsError:
@@ -46,10 +47,14 @@ class Validity:
 
     def is_for_clients(self) -> bool:
         """Return whether the certificate and its CAs allow client authentication."""
+        from quorate.tls.certificate import CLIENT_AUTH
+
         return all(each.allows(CLIENT_AUTH) for each in self.chain)
 
 
 def _certificates_in(path: str) -> list[Certificate]:
+    from quorate.tls.pem import certificates_in, read_file
+
     try:
         return certificates_in(read_file(path))
     except OSError, TlsError:
@@ -66,6 +71,8 @@ def authorities(path: str, shown: Sequence[Validity | None]) -> dict[str, Validi
     Other CAs in the file are ignored, because they may be retired or not in use yet. If no CA matches, for example
     because an intermediate CA was not sent, and the file has only one CA, that one is returned.
     """
+    from quorate.tls.signature import signature_problem
+
     known = _certificates_in(path)
     chains = [each.chain for each in shown if each is not None and each.chain]
     signed = [one for chain in chains for one in (chain[0], *_without_roots(chain[1:]))]

@@ -1,5 +1,6 @@
 """The client and the fixtures in tests that freeze time or fake the file system, and after a member has failed."""
 
+import inspect
 import shutil
 import socket
 import subprocess
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import quorate_pytest
 from quorate.testing import EmbeddedCluster, EmbeddedMember, member
 from tests.support.oracle import ROOT, environment
 
@@ -191,3 +193,31 @@ def test_clear_never_deletes_a_given_data_directory(tmp_path: Path) -> None:
         with pytest.raises(RuntimeError, match="authentication is enabled"):
             etcd.clear()
         assert (tmp_path / "data/member").exists()
+
+
+LAZY_NAMES = """
+import sys
+from unittest import mock
+import quorate.client, quorate.compat.etcd3, quorate.testing
+
+with mock.patch("quorate.testing.member.EmbeddedMember"):
+    quorate.testing.EmbeddedMember
+with quorate.testing.EmbeddedMember(quota_backend_bytes="100000000") as etcd, etcd.client() as client:
+    assert client.put("k", "v").header.revision == 2
+loaded = set(sys.modules)
+for name in loaded:
+    if name.startswith("quorate"):
+        for attribute in dir(sys.modules[name]):  # as freezegun does
+            getattr(sys.modules[name], attribute)
+print(*[name for name in sys.modules.keys() - loaded if name.partition(".")[0] not in sys.stdlib_module_names])
+"""
+
+
+def test_lazy_names_keep_no_mock_and_load_no_module_that_uses_files() -> None:
+    """A lazy name would keep a module that was loaded under pyfakefs, with its fake `os`."""
+    loaded = subprocess.check_output([sys.executable, "-c", LAZY_NAMES], env=environment(), text=True, timeout=60)
+    assert set(loaded.split()) <= {"quorate.cli.framework.usage"}
+
+
+def test_annotations_of_the_fixtures_can_be_evaluated_as_pytest_8_does() -> None:
+    assert inspect.signature(quorate_pytest.etcd_client.__wrapped__).parameters.keys() == {"etcd"}

@@ -6,10 +6,11 @@ the subcommands `gateway` and `grpc-proxy`. `process_title` lets other programs 
 """
 
 from quorate.cli import explain_crashes
-lazy from quorate.cli.etcd import command
 
 
 def main() -> None:
-    """Run the command. The import is lazy so that other commands can use this package's modules without loading it."""
+    """Run the command. The import is late so that other commands can use this package's modules without loading it."""
     explain_crashes()
+    from quorate.cli.etcd import command
+
     command.main()

@@ -13,16 +13,6 @@ from quorate.cli.etcd.values import SettingError, Values
 from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
 from quorate.runtime.settings import MemberSettings, has_identity_without_recipient, member_has_data
-lazy from quorate.ops.backup.codec import parse_recipients, zstd
-lazy from quorate.ops.backup.errors import ArchiveError
-lazy from quorate.ops.backup.policy import parse_policy
-lazy from quorate.ops.backup.scratch import Scratch
-lazy from quorate.ops.backup.store import open_store
-lazy from quorate.runtime.backup import CALLER
-lazy from quorate.runtime.child import relay
-lazy from quorate.runtime.disk import OsDisk
-lazy from quorate.runtime.startup.archive import read_result, spawn_restore
-lazy from quorate.storage.wal import has_segments
 
 STAGING: Final = "self-restore.tmp"
 """The directory in the data directory in which a member builds its restored `member` directory."""
@@ -90,6 +80,12 @@ def _check_restore(_: Values, settings: MemberSettings) -> None:
 
 
 def _check_agent(values: Values, settings: MemberSettings) -> None:
+    from quorate.ops.backup.codec import parse_recipients, zstd
+    from quorate.ops.backup.errors import ArchiveError
+    from quorate.ops.backup.policy import parse_policy
+    from quorate.ops.backup.scratch import Scratch
+    from quorate.ops.backup.store import open_store
+
     _check_encryption(values, settings)  # first, because the other problems can pass while the member runs
     name = "backup-recipient"
     try:
@@ -130,6 +126,12 @@ def _check_alone(settings: MemberSettings) -> None:
 
 def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     """Restore the member if it has no data. Return whether it may start; if not, the reason has been logged."""
+    from quorate.runtime.backup import CALLER
+    from quorate.runtime.child import relay
+    from quorate.runtime.disk import OsDisk
+    from quorate.runtime.startup.archive import read_result, spawn_restore
+    from quorate.storage.wal import has_segments
+
     server, has_data = settings.server, member_has_data(settings)
     try:
         has_wal = has_segments(OsDisk(), server.wal_dir)

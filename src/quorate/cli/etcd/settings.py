@@ -20,8 +20,6 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tracing import TracingSettings
 from quorate.sched.limits import MIN_TOTAL_BYTES
 from quorate.server.shared.config import ServerConfig
-lazy from quorate.cli.etcd.discovery.settings import chosen_registry
-lazy from quorate.runtime.startup.default_host import default_host
 
 MAX_ELECTION_MS: Final = 50_000
 MIN_RAFT_TIMEOUT_NS: Final = 5 * SECOND
@@ -53,6 +51,8 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
     _refuse(values)
     settings = _member_settings(values, gates, advertised, log)
     if _discovers(values):
+        from quorate.cli.etcd.discovery.settings import chosen_registry  # imports the client library
+
         settings.registry = chosen_registry(values)
     check_backup(values, settings, log)
     return settings
@@ -284,6 +284,8 @@ def _with_default_host(name: str, listening: list[Url], advertised: list[Url], l
     """Return the URLs to advertise. With the default URLs and a listener on 0.0.0.0, use the host's address."""
     host, port = ("", "") if not listening or listening[0].is_unix else split_host_port(listening[0].host)
     if advertised == FLAGS[name].value and host == "0.0.0.0":
+        from quorate.runtime.startup.default_host import default_host
+
         address = default_host()
         if address:
             log.info("etcdmain/etcd.go", "detected default host for advertise", host=address)

@@ -238,7 +238,7 @@ def create_like(path: str, original: int, flags: int) -> int:
 
 def _compress(path: str) -> None:
     import gzip
-    import shutil  # a lazy import could keep the module of pyfakefs
+    import shutil
 
     with (
         open(path, "rb") as source,
