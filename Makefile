@@ -380,7 +380,7 @@ ifneq ($(OLD_VENV),)
 endif
 
 .venv/.base:
-	$(if $(OLD_VENV),$(error Quorate needs Python 3.15, but .venv has $(notdir $(OLD_VENV)); run `make clean` first))
+	$(if $(OLD_VENV),$(error Quorate needs Python 3.15, but .venv has $(notdir $(OLD_VENV)); delete .venv first))
 	$(if $(shell $(PYTHON) -c 'import sys; sys.version_info < (3, 15) or print("ok")' 2>/dev/null),,$(error \
 	  Quorate needs Python 3.15, but `$(PYTHON)` is older or missing; docs/start/install.md says how to get it))
 	$(PYTHON) -m venv .venv

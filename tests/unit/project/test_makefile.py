@@ -85,7 +85,7 @@ def refusal(tree, *arguments):
 @pytest.mark.parametrize("target", ["run", "test", "demo"])
 def test_older_python_gets_one_line(tree, target):
     (tree / ".venv/lib/python3.11").mkdir(parents=True)
-    assert ".venv has python3.11; run `make clean`" in refusal(tree, target)
+    assert ".venv has python3.11; delete .venv" in refusal(tree, target)
 
     make(tree, "clean")
     (tree / "sitecustomize.py").write_text("import sys; sys.version_info = (3, 14, 0)")
