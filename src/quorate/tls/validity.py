@@ -10,6 +10,8 @@ from quorate.tls import TlsError
 if TYPE_CHECKING:
     from quorate.tls.certificate import Certificate
 
+type Chain = tuple[Certificate, ...]
+
 
 @dataclass(frozen=True)
 class Validity:
@@ -18,7 +20,7 @@ class Validity:
     begin: datetime
     end: datetime
     authority: str = ""  # the intermediate CA that expires first; empty if the leaf certificate does
-    chain: tuple[Certificate, ...] = field(default=(), compare=False, repr=False)
+    chain: Chain = field(default=(), compare=False, repr=False)
 
     @classmethod
     def of(cls, *chain: Certificate) -> Validity:
