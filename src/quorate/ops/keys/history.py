@@ -48,17 +48,25 @@ class KeyHistory:
 
 
 async def history(
-    client: Client, key: bytes, *, limit: int = REVISIONS_MAX, bytes_max: int = BYTES_MAX, since: int = 0
+    client: Client,
+    key: bytes,
+    *,
+    limit: int = REVISIONS_MAX,
+    bytes_max: int = BYTES_MAX,
+    since: int = 0,
+    until: int = 0,
+    serializable: bool = False,
 ) -> KeyHistory:
     """Return up to `limit` revisions of a key, with about `bytes_max` bytes of values at most. Raises EtcdError.
 
-    Deletions are searched back to the revision `since`. If it is 0, the last SEARCHED_REVISIONS are searched.
+    The list begins at the revision `until`, by default the current one. Deletions are searched back to the revision
+    `since`, by default for SEARCHED_REVISIONS.
     """
     found = KeyHistory()
-    size, revision = 0, 0
+    size, revision = 0, until
     try:
         while len(found.revisions) < limit:
-            answer = await client.range(key, revision=revision)
+            answer = await client.range(key, revision=revision, serializable=serializable)
             found.revision = found.revision or answer.header.revision
             if answer.kvs:
                 pair = answer.kvs[0]
@@ -67,8 +75,8 @@ async def history(
                     break
                 step = Revision(PUT, pair.mod_revision, pair.version, pair.create_revision, pair.lease, pair.value)
             else:
-                since = since or max(found.revision - SEARCHED_REVISIONS, 1)
-                deleted = await last_deletion(client, key, since, revision or found.revision)
+                since = since or max((until or found.revision) - SEARCHED_REVISIONS, 1)
+                deleted = await last_deletion(client, key, since, revision or found.revision, serializable)
                 if not deleted:
                     found.searched = since if since > 1 else 0
                     return found
@@ -83,7 +91,7 @@ async def history(
     return found
 
 
-async def last_deletion(client: Client, key: bytes, since: int, until: int) -> int:
+async def last_deletion(client: Client, key: bytes, since: int, until: int, serializable: bool = False) -> int:
     """Return the last revision from `since` on that deleted a key that is absent at `until`, or 0 if there is none.
 
     Raises CompactedError if the search reaches the compacted revision first.
@@ -92,7 +100,7 @@ async def last_deletion(client: Client, key: bytes, since: int, until: int) -> i
     size = min(OPS_MAX, max(REQUEST_BYTES // len(key), 1))
     while last >= first:
         asked = range(last, max(last - size, first - 1), -1)
-        reads = [pb.RangeRequest(key=key, revision=each, count_only=True) for each in asked]
+        reads = [pb.RangeRequest(key=key, revision=each, count_only=True, serializable=serializable) for each in asked]
         try:
             answer = await client.txn([], [pb.RequestOp(request_range=each) for each in reads])
         except EtcdError as error:

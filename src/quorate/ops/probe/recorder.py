@@ -16,7 +16,7 @@ If none has changed since the last two samples, it repeats the previous moment, 
 import asyncio
 import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from quorate.ops.probe.access import Access, find_endpoints
@@ -141,6 +141,17 @@ class Recorder:
                 self._task.result()
             await self._recorded.wait()
         return self.moments[-1]
+
+    def clusters(self) -> dict[str, int]:
+        """Return the cluster ID at each endpoint where a voter responds, or 0 where the user is denied."""
+        found = {each.endpoint: each.cluster for each in self._samplers if not each.is_silent()}
+        return {endpoint: cluster for endpoint, cluster in found.items() if cluster is not None}
+
+    def include(self, endpoints: Iterable[str]) -> None:
+        """Also sample these endpoints, unless the member list is known."""
+        known = {each.endpoint for each in self._samplers}
+        if not self._listed:
+            self._samplers += [Sampler(self._access, each) for each in endpoints if each not in known]
 
     def series(self, name: str, endpoint: str) -> list[tuple[float, float | None]]:
         """Return one field of a member's `Reading` over time, with None where the value is missing."""
