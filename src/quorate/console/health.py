@@ -7,14 +7,15 @@ from dataclasses import asdict
 from typing import Any
 
 from quorate.base import child_bugs
+from quorate.client import Client
 from quorate.console import autopilot, members
+from quorate.console.fallback import Fallback
 from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.features import feature_lines, features, recent_restore
 from quorate.ops.doctor.limit_notes import limit_notes
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state
-from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.recorder import Recorder
 from quorate.ops.probe.state import ClusterState
 
@@ -26,10 +27,15 @@ class Health:
     """Monitors a cluster for all sessions that share its credentials.
 
     If `lasting` is set, it records until it is closed. Otherwise it records only while requests keep arriving.
+    While the user's endpoints do not respond, `access` and `client` also get those that `fallback` chooses.
     """
 
-    def __init__(self, access: Access, *, lasting: bool = False) -> None:
-        self._access = access
+    def __init__(
+        self, access: Access, client: Client | None = None, fallback: Fallback | None = None, *, lasting: bool = False
+    ) -> None:
+        self.access = access
+        self._client = client
+        self._fallback = fallback or Fallback()
         self._lasting = lasting
         self._pool = Pool(access)
         self._recorder: Recorder
@@ -51,18 +57,37 @@ class Health:
     def start(self) -> None:
         """Start recording, unless it is running."""
         if self._recording is None or self._recording.done():
-            self._recorder = Recorder(self._access)
+            self._recorder = Recorder(self.access)
             self._recording = asyncio.get_running_loop().create_task(self._record())
             self._recording.add_done_callback(child_bugs.check_task)
 
     async def _record(self) -> None:
         async with self._recorder:
             moment = await self._recorder.next()  # a request may be waiting for the first sample
+            await self._follow()
             while self._lasting or not self._is_idle():
                 self._recorder.unwatched = self._is_idle()
                 moment = await self._recorder.next(moment)
-                await self._pool.close(keep=[*self._access.endpoints, *[each.endpoint for each in moment.members]])
+                await self._follow()
+                await self._pool.close(keep=[*self.access.endpoints, *[each.endpoint for each in moment.members]])
+        self._use([])  # nobody checks the other members any more
         await self._pool.close()
+
+    async def _follow(self) -> None:
+        chosen = await self._fallback.choose(self.access, self._recorder.clusters())
+        if chosen is not None:
+            self._recorder.include(self.access.with_members(self._fallback.members).endpoints)
+        self._use(chosen or [])
+
+    def _use(self, others: list[str]) -> None:
+        """Use the user's endpoints and these, and no other."""
+        self.access = self.access.with_members(others)
+        self._pool = Pool(self.access, self._pool)
+        if self._client is not None:
+            channel = self._client.channel
+            channel.set_endpoints(self.access.endpoints)
+            if (link := channel.present()) and link.target.name not in [each.name for each in channel.targets]:
+                channel.leave(link)
 
     async def close(self) -> None:
         tasks = {task for task in (self._check_task, self._recording) if task is not None}
@@ -82,7 +107,7 @@ class Health:
         expired = time.monotonic() - self._checked_s > (FRESH_S if fresh_s is None else fresh_s)
         stale = again or expired or seen != self._checked_outline
         if task is None or (task.done() and (stale or task.cancelled() or task.exception() is not None)):
-            task = self._check_task = asyncio.get_running_loop().create_task(fetch_state(self._access, compare=again))
+            task = self._check_task = asyncio.get_running_loop().create_task(fetch_state(self.access, compare=again))
             self._checked_s, self._checked_outline = time.monotonic(), seen
         return await asyncio.shield(task)
 
@@ -116,7 +141,8 @@ class Health:
         """Return the members, their reachability and state, and the leader. A change invalidates the findings."""
         moment = self._recorder.moments[-1] if self._recorder.moments else None
         return moment and [
-            (each.endpoint, bool(each.error), each.state, each is moment.leader) for each in moment.members
+            self.access.endpoints,
+            *[(each.endpoint, bool(each.error), each.state, each is moment.leader) for each in moment.members],
         ]
 
     def pool(self) -> Pool:
@@ -135,17 +161,7 @@ class Health:
     async def outage(self) -> dict[str, Any]:
         """Return the members that are down and whether quorum is lost, for JSON."""
         self.wake()
-        moment = await self._recorder.next()
-        return {
-            "down": [
-                {"name": each.name or each.endpoint, "id": f"{each.id:x}" if each.id else "", "learner": each.learner}
-                for each in moment.members
-                if each.down
-            ],
-            "quorum_lost": moment.quorum_lost,
-            "advice": QUORUM_ADVICE,
-            "silent": all(each.down for each in moment.members),
-        }
+        return {"outage": members.outage(await self._recorder.next())}
 
     async def member_metrics(self) -> dict[str, Any]:
         """Return each member's status and its metrics for the last hour, for JSON."""

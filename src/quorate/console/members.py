@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.ops.doctor.thresholds import LAG_ENTRIES
 from quorate.ops.probe.metrics import software
+from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
 from quorate.ops.probe.serving import refuses_clients
@@ -16,13 +17,32 @@ POINTS = 180  # per graph; each point is the maximum of the samples that it cove
 SERIES = ("requests_s", "request_p99_s", "sync_p99_s", "commit_p99_s", "in_use", "size", "memory")
 
 
+def outage(moment: Moment) -> dict[str, Any]:
+    """Return the banner's data. A page's own data includes it, so that both are from one sample."""
+    return {
+        "down": [
+            {"name": each.name or each.endpoint, "id": f"{each.id:x}" if each.id else "", "learner": each.learner}
+            for each in moment.members
+            if each.down
+        ],
+        "quorum_lost": moment.quorum_lost,
+        "advice": QUORUM_ADVICE,
+        "silent": all(each.down for each in moment.members),
+    }
+
+
+def _cluster(moment: Moment) -> dict[str, Any]:
+    """Return the fields of all pages. The leader is None if that is unknown, as before the user has signed in."""
+    is_known = any(not each.error for each in moment.members)
+    return {"leader": moment.leader_name if is_known else None, "loading": moment.loading, "outage": outage(moment)}
+
+
 def all_members(recorder: Recorder) -> dict[str, Any]:
     """Return each member's status and metrics. The recorder must have a sample."""
     moment = recorder.moments[-1]
     return {
-        "leader": moment.leader_name,
+        **_cluster(moment),
         "margin": moment.margin,
-        "loading": moment.loading,
         "members": [_as_json(moment, each) for each in moment.members],
         **_history(recorder, moment.members),
     }
@@ -35,7 +55,7 @@ def one_member(recorder: Recorder, member_id: str) -> dict[str, Any]:
     """
     now = recorder.moments[-1]
     samples = [(moment, each) for moment in recorder.moments for each in moment.members if f"{each.id:x}" == member_id]
-    cluster = {"leader": now.leader_name, "loading": now.loading, "has_member_list": bool(now.voters)}
+    cluster = {**_cluster(now), "has_member_list": bool(now.voters)}
     if not samples or not (samples[-1][0] is now or now.voters):  # only the member list can prove a removal
         return {**cluster, "member": None}
     listed, member = samples[-1]

@@ -21,10 +21,11 @@ class _PooledClient(Client):
 class Pool(Access):
     """The same settings as `access`, except that `client` returns the same client for the same endpoints."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: Access, earlier: Pool | None = None) -> None:
+        """Share the clients of an `earlier` pool, which must have the same credentials."""
         super().__init__(**vars(access))
         self._access = access
-        self._clients: dict[tuple[str, ...], Client] = {}
+        self._clients: dict[tuple[str, ...], Client] = earlier._clients if earlier else {}
 
     def client(self, *endpoints: str) -> Client:
         if endpoints not in self._clients:

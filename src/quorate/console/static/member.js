@@ -111,7 +111,7 @@ function leaderChanges({ leader, last, elections, at }) {
 	return panel(
 		"Leader changes",
 		[
-			["Cluster's leader", leader || "none", text],
+			["Cluster's leader", leader === "" ? "none" : leader, text],
 			["Changes since its start", last?.leader_changes, count],
 			...elections
 				.slice(-ELECTIONS)

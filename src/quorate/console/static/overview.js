@@ -2,7 +2,7 @@
 
 import { bytes, count, facts, failure, get, h, plural, request, seconds, table, withCode } from "./dom.js";
 import { chart } from "./chart.js";
-import { head, link } from "./main.js";
+import { head, link, session } from "./main.js";
 
 const POLL_MS = 5000;
 export const COLUMNS = {
@@ -55,9 +55,21 @@ class Overview extends HTMLElement {
 
 	show() {
 		this.check();
+		addEventListener("outage", this);
+	}
+
+	disconnectedCallback() {
+		removeEventListener("outage", this);
+	}
+
+	// The banner has changed, so the verdict is outdated.
+	handleEvent() {
+		this.rendered = this.verdict.textContent = "Checking…";
+		this.check();
 	}
 
 	async check(again) {
+		const asked = (this.asked = {});
 		this.again.disabled = again;
 		let title = "Cluster status unknown";
 		let features = ["backup, autopilot and automatic membership: unknown"];
@@ -68,7 +80,7 @@ class Overview extends HTMLElement {
 				...grouped(found.findings),
 				...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` })),
 			];
-			title = verdict(all, found.unknown);
+			title = !all.length && session.outage?.down.length ? "Checking…" : verdict(all, found.unknown);
 			all.push(...found.notes);
 			features = found.features;
 			this.again.title = `${found.checks} checks`;
@@ -76,6 +88,7 @@ class Overview extends HTMLElement {
 			if (error.status === 403) title = "Permission denied";
 			all = [{ severity: "error", text: error.message }];
 		}
+		if (asked !== this.asked) return;
 		const rendered = title + JSON.stringify(all) + features;
 		if (rendered !== this.rendered) {
 			this.rendered = rendered;
@@ -109,7 +122,7 @@ class Overview extends HTMLElement {
 	}
 }
 
-// Poll while `part` is in the document.
+// Poll while `part` is in the document, and whenever the banner changes.
 export async function follow(part, show, path = "pulse", params) {
 	let metrics;
 	try {
@@ -117,7 +130,10 @@ export async function follow(part, show, path = "pulse", params) {
 	} catch (error) {
 		part.replaceChildren(failure(error));
 	}
-	setTimeout(() => part.isConnected && follow(part, show, path, params), metrics?.loading ? 500 : POLL_MS);
+	const due = new AbortController();
+	due.signal.onabort = () => part.isConnected && follow(part, show, path, params);
+	addEventListener("outage", () => due.abort(), { signal: due.signal });
+	setTimeout(() => due.abort(), metrics?.loading ? 500 : POLL_MS);
 }
 
 export const dot = ({ down, error, problems }) =>
@@ -162,7 +178,7 @@ export function summary({ members, margin, leader, loading }) {
 	const versions = [...new Set(members.map(({ software }) => software).filter(Boolean))];
 	return facts(
 		plural(members.length, "member"),
-		leader ? ["leader ", h("b", leader)] : "no leader",
+		leader ? ["leader ", h("b", leader)] : leader === "" && "no leader",
 		margin != null &&
 			(margin < 0
 				? "no quorum: writes fail"
