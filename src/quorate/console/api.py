@@ -6,8 +6,8 @@ Values are rendered and diffed in worker threads, so that a large value does not
 import itertools
 import time
 from asyncio import to_thread
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any
 from urllib.parse import unquote_to_bytes
@@ -16,19 +16,20 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
+from quorate.client import Client, CompactedError, EtcdError, KeyValue, PermissionDeniedError
 from quorate.client.ranges import span
-from quorate.console import audit, browse, change, clients, download, leases
+from quorate.console import audit, browse, change, clients, denial, download, leases, versions
 from quorate.console import users as accounts
 from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry
 from quorate.console.change import ConflictError
 from quorate.console.display import (
-    difference,
+    DIFF_LINES,
+    compare,
     is_text,
     json_warning,
+    kind_of,
     metadata,
-    render_value,
     review,
     shorten_key,
     shown,
@@ -42,13 +43,14 @@ from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks.text import as_dict
-from quorate.ops.keys.history import DELETE, history
 from quorate.ops.keys.paging import Ranges
 from quorate.ops.keys.times import times_of
+from quorate.ops.keys.writer import Keys
 from quorate.proto.kv_pb2 import Event
 
-DIFF_LINES, EVENT_LINES = 5000, 200  # maximum lines of a diff: in a key's history or preview, and on the Live page
+EVENT_LINES = 200  # of a diff on the Live page
 CHANGED = "another client has modified this key since you opened it; saving applies the diff below"
+EXISTS = "this key exists; saving replaces its value as the diff below shows"
 HISTORY_CHANGED = "the cluster has been restored from a backup or replaced"
 _numbers = itertools.count(1)  # deletion IDs
 DIFF_BUDGET_S = 0.5  # time for the diffs of one response; later events are listed without a diff
@@ -169,17 +171,35 @@ async def value(request: Request) -> Response:
     """Return a key's metadata and rendered value, at the current or a given revision."""
     params = query(request)
     client = client_of(request)
-    response = await client.range(params["key"], revision=number(params.get("at")))
+    key, at = params["key"], number(params.get("at"))
+    sure = await browse.has_quorum(client)
+    try:
+        response = await client.range(key, revision=at, serializable=not sure)
+    except CompactedError:
+        return JSONResponse({"missing": True, "compacted": True, "sure": sure})
+    state = {"revision": response.header.revision, "sure": sure}
     if not response.kvs:
-        return JSONResponse({"missing": True, "revision": response.header.revision})
+        return JSONResponse({"missing": True, **state})
     pair = response.kvs[0]
     read = await to_thread(shown, pair, "reveal" in params, "whole" in params)
-    payload = {**metadata(pair), **read, "revision": response.header.revision}
-    if pair.lease:
+    payload = {**metadata(pair), **read, **state}
+    if pair.lease and sure and not at:  # only the leader knows its TTL
         with suppress(PermissionDeniedError):  # the lease may have keys that the user cannot read
             lease = await client.lease_time_to_live(pair.lease, keys=True)
             payload["ttl"], payload["lease_keys"] = lease.TTL, len(lease.keys)
     return JSONResponse(payload)
+
+
+async def count(request: Request) -> Response:
+    """Count the readable keys under a prefix."""
+    session: Session = request.state.session
+    client, (start, end) = session.client, span(query(request)["in"], None, prefix=True)
+    sure = await browse.has_quorum(client)
+
+    async def read(ranges: Ranges) -> int:
+        return sum([(await client.range(*each, count_only=True, serializable=not sure)).count for each in ranges])
+
+    return JSONResponse({"count": await _permitted(session, start, end, read), "sure": sure})
 
 
 async def raw(request: Request) -> Response:
@@ -200,33 +220,15 @@ async def download_part(request: Request) -> Response:
 
 
 async def revisions(request: Request) -> Response:
-    """List a key's retained revisions, newest first, each with a diff. `now` is its current mod_revision."""
+    """List a page of a key's retained versions, newest first, each with a diff and its time."""
     params = query(request)
-    found = await history(client_of(request), params["key"], limit=30)
-    texts = [
-        (await to_thread(render_value, params["key"], each.value, "reveal" in params)).text for each in found.revisions
-    ]
-    times = await times_of(client_of(request), [each.mod_revision for each in found.revisions])
-    steps = []
-    for at, each in enumerate(found.revisions):
-        compared = each.kind != DELETE and at + 1 < len(texts)
-        steps.append(
-            {
-                "kind": _kind(each.kind == DELETE, each.version),
-                "at": times[at],
-                "mod": each.mod_revision,
-                "size": len(each.value),
-                "diff": await to_thread(difference, texts[at + 1], texts[at], DIFF_LINES) if compared else None,
-            }
-        )
-    if found.more:
-        before = "older revisions are not shown"
-    elif found.searched:
-        before = f"the history before revision {found.searched:,} was not searched for deletions"
-    else:
-        before = "earlier revisions, if any, have been compacted"
-    last = found.revisions[0].mod_revision if steps and found.revisions[0].kind != DELETE else 0
-    return JSONResponse({"revisions": steps, "before": before, "now": last})
+    client, key, until = client_of(request), params["key"], number(params.get("until"))
+    sure = await browse.has_quorum(client)
+    payload = await versions.page(client, key, until, reveal="reveal" in params, serializable=not sure)
+    if sure:
+        times = await times_of(client, [each["mod"] for each in payload["revisions"]])
+        payload["revisions"] = [{**each, "at": at} for each, at in zip(payload["revisions"], times, strict=True)]
+    return JSONResponse({**payload, "sure": sure})
 
 
 async def live(request: Request) -> Response:
@@ -237,42 +239,41 @@ async def live(request: Request) -> Response:
     position = number(params.get("feed")), params.get("in", b""), number(params.get("after"))
     name, feed = await feeds.get(client, *position)
     responding = await feed.check_cluster()
-    events, others, lost = feed.take()
+    taken = feed.take()
     state = {
         "feed": name,
         "after": feed.delivered,
         "ready": responding and feed.ready.is_set(),
-        **_problem_json(feed.problem),
+        **_problem_json(feed.problem, "changes"),
     }
     try:
-        if events:  # permissions may have been revoked since the watch started
+        if taken.events:  # permissions may have been revoked since the watch started
             await _check_permission(client, params.get("in", b""))
-        until_s = time.monotonic() + DIFF_BUDGET_S
-        rendered = [await to_thread(_event, each, time.monotonic() < until_s) for each in events]
+        rendered = await to_thread(_events, taken.events)
     except BaseException:
         feed.close()  # the page retries, and a new feed starts at the same revision as this response
         raise
-    return JSONResponse({**state, "events": rendered, "others": others, "lost": lost})
+    missing = {"dropped": taken.dropped, "dropped_from": taken.dropped_from, "lost": taken.lost}
+    return JSONResponse({**state, "events": rendered, **missing})
 
 
-def _problem_json(error: EtcdError | None) -> dict[str, Any]:
+def _problem_json(error: EtcdError | None, route: str) -> dict[str, Any]:
     """Return the JSON fields for a background task's error. `denied` makes the page offer to sign in."""
-    return {"problem": error.text if error else "", "denied": isinstance(error, PermissionDeniedError)}
+    fields = denial.explain(error, route) if error else {"error": "", "denied": False}
+    return {"problem": fields.pop("error"), **fields}
 
 
-def _kind(deleted: bool, version: int) -> str:
-    """Return the label for a key event."""
-    return "deleted" if deleted else "changed" if version > 1 else "created"
-
-
-def _event(event: Event, compare: bool) -> dict[str, Any]:
-    """Return a watch event for JSON, with a diff if `compare` is set."""
-    kind = _kind(event.type == event.DELETE, event.kv.version)
-    payload = {"key": quote_key(event.kv.key), "kind": kind, "diff": []}
-    if compare:
-        old, new = [render_value(event.kv.key, each.value, reveal=False).text for each in (event.prev_kv, event.kv)]
-        payload["diff"] = difference(old, new, EVENT_LINES)
-    return payload
+def _events(events: Iterable[Event]) -> list[dict[str, Any]]:
+    """Return watch events for JSON."""
+    until_s = time.monotonic() + DIFF_BUDGET_S
+    found = []
+    for event in events:
+        pair, is_deleted, diff = event.kv, event.type == event.DELETE, []
+        if not is_deleted and time.monotonic() < until_s:
+            diff = compare(pair.key, event.prev_kv.value, pair.value, reveal=False, limit=EVENT_LINES)["diff"]
+        kind = kind_of(is_deleted, pair.version)
+        found.append({"key": quote_key(pair.key), "kind": kind, "mod": pair.mod_revision, "diff": diff})
+    return found
 
 
 async def space(request: Request) -> Response:
@@ -287,7 +288,9 @@ async def space(request: Request) -> Response:
     if isinstance(scan.problem, PermissionDeniedError):
         with suppress(EtcdError):  # the prefixes are only a suggestion
             allowed = await accounts.readable_prefixes(client, request.state.session.access)
-    return JSONResponse({**scan.as_json(), **_problem_json(scan.problem), "allowed": [*map(quote_key, allowed)]})
+    return JSONResponse(
+        {**scan.as_json(), **_problem_json(scan.problem, "space"), "allowed": [*map(quote_key, allowed)]}
+    )
 
 
 async def findings(request: Request) -> Response:
@@ -396,16 +399,33 @@ async def preview(request: Request) -> Response:
     params = await request.json()
     client, key, seen = client_of(request), unquote_to_bytes(params["key"]), int(params["mod"])
     pair = await client.get(key)
-    old, now = ("", 0) if pair is None else (pair.value.decode(errors="backslashreplace"), pair.mod_revision)
-    problem = ""
-    if now != seen:
-        problem = CHANGED if now else await change.explain_missing(client, key, seen)
-    diffs = await to_thread(review, old, params["text"], DIFF_LINES)
-    same = pair is not None and pair.value == params["text"].encode()
-    payload = {**diffs, "same": same, "mod": now, "problem": problem}
+    old = "" if pair is None else pair.value.decode(errors="backslashreplace")
+    payload = await to_thread(review, old, params["text"], DIFF_LINES)
+    payload |= await _outcome(client, key, pair, params["text"].encode(), seen)
     if warning := await to_thread(json_warning, old, params["text"]):
         payload["warning"] = warning
     return JSONResponse(payload)
+
+
+async def _outcome(client: Client, key: bytes, pair: KeyValue | None, new: bytes, seen: int) -> dict[str, Any]:
+    """Return what a review says besides its diff. `pair` is the key now, and `seen` the mod_revision that was shown."""
+    if pair is None:
+        return {"same": False, "mod": 0, "problem": await change.explain_missing(client, key, seen) if seen else ""}
+    same, problem = pair.value == new, ""
+    if pair.mod_revision != seen:  # also by this page, if the response to its write was lost
+        problem = "the key already has this value" if same else CHANGED if seen else EXISTS
+    return {"same": same, "mod": pair.mod_revision, "problem": problem}
+
+
+async def preview_restore(request: Request) -> Response:
+    """Like `preview`, for restoring the version at the revision `at`. Secrets are masked unless `reveal` is set."""
+    params = await request.json()
+    client, key = client_of(request), unquote_to_bytes(params["key"])
+    old, pair = await change.version_at(client, key, int(params["at"])), await client.get(key)
+    reveal = bool(params.get("reveal"))
+    payload = await to_thread(compare, key, pair.value if pair else b"", old.value, reveal, DIFF_LINES)
+    payload |= await _outcome(client, key, pair, old.value, int(params["mod"]))
+    return JSONResponse({**payload, "lease": await change.lease_after_restore(client, old, pair)})
 
 
 async def save(request: Request) -> Response:
@@ -449,10 +469,32 @@ async def restore(request: Request) -> Response:
     return JSONResponse({"revision": revision})
 
 
+async def preview_undo(request: Request) -> Response:
+    """List the keys that undoing a deletion would recreate."""
+    session: Session = request.state.session
+    async with _undoing(session, (await request.json())["id"]) as what:
+        if not what.reviewed.count:  # kept, because an interrupted undo can go on after a compaction
+            found = await change.preview_delete(session.client, what.ranges, what.revision - 1)
+            what.reviewed = Keys(found.count, found.keys)
+    return JSONResponse(_keys_json(what.reviewed))
+
+
 async def undelete(request: Request) -> Response:
     """Undo one of this browser's deletions. A large undo takes several calls: if `more` is true, call again."""
     number = (await request.json())["id"]
     session: Session = request.state.session
+    deletions = session.deletions
+    async with _undoing(session, number) as what:
+        done = await change.undelete(session.client, what)
+    if done:
+        deletions.pop(number, None)
+    skipped = {"away": _keys_json(what.skipped), "recreated": _keys_json(what.recreated)}
+    return JSONResponse({"written": what.written, "more": not done, **skipped})
+
+
+@asynccontextmanager
+async def _undoing(session: Session, number: int) -> AsyncIterator[change.Deletion]:
+    """Yield a deletion that was applied and can be undone, and explain a compaction. Raises HTTPException."""
     deletions = session.deletions
     what = deletions.get(number)
     if what is None:
@@ -464,14 +506,14 @@ async def undelete(request: Request) -> Response:
         what.revision = what.revision or await change.find(session.client, what)
         if not what.revision:
             raise HTTPException(409, "nothing to undo: this deletion was not applied")
-        done = await change.undelete(session.client, what)
+        yield what
     except CompactedError:
         rest = "this deletion cannot be undone"
         if what.last:
             name = shorten_key(what.last, browse.NAME_BYTES).decode(errors="backslashreplace")
             rest = f"{what.written:,} keys were restored, but not those after {name}"
         raise HTTPException(410, f"the history has been compacted: {rest}") from None
-    if done:
-        deletions.pop(number, None)
-    skipped = {"keys": [_display_key(key) for key in what.skipped.named], "count": what.skipped.count}
-    return JSONResponse({"written": what.written, "more": not done, "away": skipped})
+
+
+def _keys_json(keys: Keys) -> dict[str, Any]:
+    return {"keys": [_display_key(key) for key in keys.named], "count": keys.count}

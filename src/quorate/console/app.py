@@ -15,7 +15,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from quorate.client import EtcdError, PermissionDeniedError
-from quorate.console import api, display, users
+from quorate.console import api, denial, display, users
 from quorate.console.backups import Backups
 from quorate.console.change import ConflictError
 from quorate.console.live import Feeds
@@ -31,12 +31,17 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 async def session(request: Request) -> Response:
     """Return the session's user and endpoints, and whether writes are allowed."""
     state, own = request.app.state, request.state.session
-    payload = {"write": state.write, "command": state.command, "endpoints": list(own.access.endpoints)}
-    return JSONResponse({**payload, "user": await users.name(own.client, own.access)})
+    payload = {
+        "write": state.write,
+        "command": state.command,
+        "endpoints": list(own.access.given or own.access.endpoints),
+    }
+    user = await users.name(own.client, own.access)
+    return JSONResponse({**payload, "user": user, "signed_in": state.sessions.has_signed_in(own)})
 
 
 async def sign_in(request: Request) -> Response:
-    """Switch the session to another etcd user."""
+    """Switch the session to another etcd user. The user "" signs out."""
     body = await request.json()
     await request.app.state.sessions.sign_in(request.state.session, str(body["user"]), str(body["password"]))
     return JSONResponse({})
@@ -67,6 +72,7 @@ READS: dict[str, Endpoint] = {
     "value": api.value,
     "download": api.download_part,
     "raw": api.raw,
+    "count": api.count,
     "history": api.revisions,
     "changes": api.live,
     "space": api.space,
@@ -89,7 +95,9 @@ WRITES: dict[str, Endpoint] = {
     "preview": api.preview,
     "save": api.save,
     "delete": api.delete,
+    "preview-restore": api.preview_restore,
     "restore": api.restore,
+    "preview-undo": api.preview_undo,
     "bring-back": api.undelete,
 }
 
@@ -160,10 +168,10 @@ async def _refuse(_: Request) -> Response:
     return JSONResponse({"error": READ_ONLY}, HTTPStatus.FORBIDDEN)
 
 
-def _etcd_error(_: Request, error: Exception) -> Response:
+def _etcd_error(request: Request, error: Exception) -> Response:
     assert isinstance(error, EtcdError), error
     if isinstance(error, PermissionDeniedError):
-        return JSONResponse({"error": error.text, "denied": True}, HTTPStatus.FORBIDDEN)
+        return JSONResponse(denial.explain(error, request.url.path.rpartition("/")[2]), HTTPStatus.FORBIDDEN)
     caveat = ". The change may still have been applied" if error.maybe_applied else ""
     return JSONResponse({"error": f"{error.text}{caveat}"}, HTTPStatus.BAD_GATEWAY)
 

@@ -16,6 +16,7 @@ from quorate.proto.audit_pb2 import AuditRecord
 
 PAGE = 100
 GAPS = 5  # the newest
+_OPS = {"put": "put", "deleterange": "delete"}  # the filters that also find these operations in transactions
 _FIELDS = ("revision", "user", "cert", "method", "op", "deleted", "lease", "target", "outcome", "error", "history")
 
 
@@ -30,8 +31,14 @@ async def page(access: Access, params: Mapping[str, bytes]) -> dict[str, Any]:
         key, end = span(key, None, prefix=True)
     user, method = [params.get(name, b"").decode() for name in ("user", "method")]
     cursors = _cursors(params.get("older"))
+    op = _OPS.get(method.lower())
+
+    def is_that_write(record: AuditRecord) -> bool:
+        return record.method.lower() == method.lower() or (record.method, record.op) == ("Txn", op)
+
+    exact, keep = ("", is_that_write) if op else (method, None)
     try:
-        found = await search(access, key, end, user=user, method=method, limit=PAGE, cursors=cursors)
+        found = await search(access, key, end, user=user, method=exact, limit=PAGE, cursors=cursors, keep=keep)
     except EtcdError as error:
         if error.code == INVALID_ARGUMENT and not isinstance(error, PermissionDeniedError):
             raise HTTPException(400, error.text.removeprefix("quorate: ")) from None

@@ -14,7 +14,7 @@ Three properties of upstream etcd shape the queries:
 """
 
 import time
-from asyncio import Task, as_completed, create_task, gather, timeout
+from asyncio import Task, as_completed, create_task, gather, sleep, timeout
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -198,6 +198,11 @@ async def from_quorum[T](client: Client, read: Callable[[], Coroutine[Any, Any, 
         await gather(*reads, return_exceptions=True)
 
 
+async def has_quorum(client: Client) -> bool:
+    """Move the client to a member that has quorum, and return whether there is one. Raises EtcdError."""
+    return (await from_quorum(client, lambda: sleep(0)))[1]
+
+
 async def read_level(
     client: Client,
     strategy: QueryStrategy,
@@ -316,6 +321,10 @@ class Matches:
     revision: int
 
 
+def _folded(name: bytes) -> bytes:
+    return name.decode(errors="surrogateescape").casefold().encode(errors="surrogateescape")
+
+
 async def search(
     client: Client,
     strategy: QueryStrategy,
@@ -324,11 +333,11 @@ async def search(
     revision: int = 0,
     permitted: Ranges = EVERYTHING,
 ) -> Matches:
-    """Search key names from `start` on for `text`, ignoring ASCII case, for about SEARCH_S. Raises EtcdError.
+    """Search key names from `start` on for `text`, ignoring case, for about SEARCH_S. Raises EtcdError.
 
     All keys are read at one revision. If it is compacted during the search, the search continues at the current one.
     """
-    text = text.lower()
+    wanted = _folded(text)
     found: list[bytes] = []
     searched = 0
     until_s = time.monotonic() + SEARCH_S
@@ -338,7 +347,7 @@ async def search(
         response = await pager.next_page(client, keys_only=True, serializable=True)
         for pair in response.kvs:
             searched += 1
-            if text in pair.key.lower():
+            if wanted in _folded(pair.key):
                 found.append(pair.key)
                 if len(found) == MATCHES:
                     return Matches(found, _from(pair.key + b"\0"), searched, pager.revision)

@@ -14,7 +14,7 @@ from quorate.client.ops import mod_revision
 from quorate.console.past import Past
 from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE
 from quorate.ops.keys.paging import MOST, Pager, Ranges
-from quorate.ops.keys.writer import LEASE_ENDED, NAMED_KEYS, RECREATE, TOO_LARGE, Keys, Step, Writer
+from quorate.ops.keys.writer import CHANGED, LEASE_ENDED, NAMED_KEYS, RECREATE, TOO_LARGE, Keys, Step, Writer
 from quorate.proto import rpc_pb2 as pb
 
 BULK_TIMEOUT_S = 60.0  # timeout of requests that cover many keys
@@ -67,10 +67,12 @@ async def _replace(client: Client, request: pb.PutRequest, seen: int) -> int:
     return response.header.revision
 
 
-async def preview_delete(client: Client, ranges: Ranges) -> DeletePreview:
-    """Count the keys in `ranges`, and list the first of them. Raises EtcdError."""
+async def preview_delete(client: Client, ranges: Ranges, revision: int = 0) -> DeletePreview:
+    """Count the keys in `ranges` at a revision, and list the first of them. Raises EtcdError."""
     now = await client.status()
-    found = [await client.range(start, end, limit=NAMED_KEYS, keys_only=True) for start, end in ranges]
+    found = [
+        await client.range(start, end, limit=NAMED_KEYS, revision=revision, keys_only=True) for start, end in ranges
+    ]
     keys = [pair.key for each in found for pair in each.kvs]
     past = Past(now.header.cluster_id, now.raftAppliedIndex, found[0].header.revision)
     return DeletePreview(ranges, keys[:NAMED_KEYS], sum(each.count for each in found), past)
@@ -86,6 +88,7 @@ class Deletion:
     time: float
     revision: int = 0  # the revision of the deletion; 0 until it is known
     count: int = 0  # keys deleted; 0 until the response arrives
+    reviewed: Keys = field(default_factory=Keys)  # the deleted keys, once the review of the undo has listed them
     pages: deque[pb.RangeResponse] = field(default_factory=deque)  # read, but not yet written back
     ahead: int = 0  # size of `pages` in bytes
     last: bytes = b""  # the last key that was read
@@ -93,6 +96,7 @@ class Deletion:
     lost: bool = False  # true if the keys after `last` were compacted before they were read
     written: int = 0
     skipped: Keys = field(default_factory=Keys)  # too large, or their lease has expired or is forbidden to the user
+    recreated: Keys = field(default_factory=Keys)  # skipped, because another client has written them since
     lock: Lock = field(default_factory=Lock)  # held while an undo runs
 
     def __post_init__(self) -> None:
@@ -156,20 +160,38 @@ async def find(client: Client, what: Deletion) -> int:
     return 0 if overtaken else gone
 
 
+async def version_at(client: Client, key: bytes, revision: int) -> KeyValue:
+    """Return a key as it was at a revision. Raises EtcdError."""
+    old = await client.get(key, revision=revision)
+    if old is None:
+        raise EtcdError(OUT_OF_RANGE, f"the key did not exist at revision {revision}")
+    return old
+
+
+async def lease_after_restore(client: Client, old: KeyValue, current: KeyValue | None) -> str:
+    """Say whether a restored version expires, or return "" if no lease is involved. Raises EtcdError."""
+    if current is not None and current.lease:
+        return "the key keeps its current lease, and expires with it"
+    if not old.lease:
+        return ""
+    if current is not None:
+        return "this version had a lease, but the key now has none, and will not expire"
+    if not await _lease_alive(client, old.lease):
+        raise EtcdError(
+            FAILED_PRECONDITION, "cannot restore this key: its lease expired, and without a lease it would never expire"
+        )
+    return "the key gets its earlier lease, and expires with it"
+
+
 async def restore(client: Client, key: bytes, revision: int, seen: int) -> int:
     """Restore a key's value from `revision` if its mod_revision is `seen`, and return the new revision.
 
     An existing key keeps its current lease. Raises ConflictError or EtcdError.
     """
-    old = await client.get(key, revision=revision)
-    if old is None:
-        raise EtcdError(OUT_OF_RANGE, f"the key did not exist at revision {revision}")
+    old = await version_at(client, key, revision)
     if seen:
         return await save(client, key, old.value, seen)
-    if old.lease and not await _lease_alive(client, old.lease):
-        raise EtcdError(
-            FAILED_PRECONDITION, "cannot restore this key: its lease expired, and without a lease it would never expire"
-        )
+    await lease_after_restore(client, old, None)
     return await _replace(client, pb.PutRequest(key=key, value=old.value, lease=old.lease), 0)
 
 
@@ -222,6 +244,7 @@ async def _write(client: Client, what: Deletion, page: pb.RangeResponse) -> None
         await writer.write(client, batch)
     what.written += writer.written[RECREATE]
     what.skipped.extend(writer.skipped[LEASE_ENDED], writer.skipped[TOO_LARGE])
+    what.recreated.extend(writer.skipped[CHANGED])
 
 
 async def _lease_alive(client: Client, lease: int) -> bool:

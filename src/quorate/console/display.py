@@ -16,6 +16,8 @@ from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, Rendered, hex_line
 
 SHOWN_CHARACTERS = 200_000  # of a value, unless the request asks for the whole value
 CONTEXT_LINES = 2
+DIFF_LINES = 5000  # of a diff in a key's history or in a review
+HIDDEN_CHANGE = " The text differs only in its formatting. Show secrets to see how."
 
 
 def metadata(pair: KeyValue) -> dict[str, Any]:
@@ -28,6 +30,11 @@ def metadata(pair: KeyValue) -> dict[str, Any]:
         "mod": pair.mod_revision,
         "lease": f"{pair.lease & (1 << 64) - 1:x}" if pair.lease else "",
     }
+
+
+def kind_of(deleted: bool, version: int) -> str:
+    """Return the label for a key event."""
+    return "deleted" if deleted else "changed" if version > 1 else "created"
 
 
 def shorten_key(key: bytes, limit: int) -> bytes:
@@ -90,12 +97,12 @@ def shown(pair: KeyValue, reveal: bool, whole: bool) -> dict[str, Any]:
 
 
 def is_text(data: bytes) -> bool:
-    """Return whether a browser's text field can display a value quickly and return it unchanged."""
+    """Return whether the editor can display a value quickly and return it unchanged."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
         return False
-    return "\r" not in text and "\0" not in text and escape_stacked_marks(text) == text
+    return "\0" not in text and escape_stacked_marks(text) == text
 
 
 def json_warning(old: str, new: str) -> str:
@@ -124,6 +131,18 @@ def difference(old: str, new: str, limit: int) -> list[str]:
     """Return the lines of a unified diff, without the header. Lines beyond `limit` are replaced by their count."""
     lines = changes(old, new, CONTEXT_LINES)
     return lines if len(lines) <= limit else [*lines[:limit], f" ... and {len(lines) - limit} more lines"]
+
+
+def compare(key: bytes, old: bytes, new: bytes, reveal: bool, limit: int) -> dict[str, Any]:
+    """Return the `diff` of two stored values for JSON, and whether it is `veiled`. Only equal values have no diff."""
+    found = [render_value(key, each, reveal) for each in (old, new)]
+    texts = [each.text for each in found]
+    veiled = not reveal and texts != [render_value(key, each, reveal=True).text for each in (old, new)]
+    if old != new and texts[0] == texts[1]:
+        if veiled or (not reveal and found[0].form == YAML):  # YAML leaves out fields, which are not searched
+            return {"diff": [HIDDEN_CHANGE], "veiled": True}
+        texts = [each.decode() if is_text(old) and is_text(new) else hex_lines(each) for each in (old, new)]
+    return {"diff": difference(*escape_for_diff(*texts), limit), "veiled": veiled}
 
 
 def review(old: str, new: str, limit: int) -> dict[str, Any]:

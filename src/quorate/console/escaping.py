@@ -4,9 +4,11 @@ import re
 from itertools import groupby
 from unicodedata import category
 
-from quorate.ops.keys.rendering import in_order
-
 STACKED_MARKS = 100  # combining marks on one character; a browser takes seconds to draw tens of thousands
+# Python calls these printable, but they draw nothing: fillers, the grapheme joiner and the variation selectors.
+_BLANK = re.compile(
+    r"[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]"
+)
 _POSSIBLY_STACKED = re.compile(rf"[^\w\s\0-\x7f]{{{STACKED_MARKS},}}")
 
 
@@ -23,12 +25,12 @@ def escape_stacked_marks(text: str) -> str:
 def escape_for_diff(old: str, new: str) -> tuple[str, str]:
     """Escape both sides of a diff so that it is displayed faithfully.
 
-    This covers characters that only Python treats as line breaks, bidirectional controls and stacked combining marks.
+    This covers stacked combining marks, and every invisible character except the space, the tab and the line feed.
     """
 
     def escape(text: str) -> str:
-        text = re.sub("[\v\f\x1c-\x1e\x85\u2028\u2029]", lambda found: ascii(found[0])[1:-1], text)
-        return in_order(escape_stacked_marks(text))
+        hidden = [each for each in set(text) - {"\t", "\n"} if not each.isprintable() or _BLANK.match(each)]
+        return escape_stacked_marks(text.translate({ord(each): ascii(each)[1:-1] for each in hidden}))
 
     escaped = escape(old), escape(new)
     if escaped == (old, new):

@@ -8,6 +8,7 @@ import asyncio
 import itertools
 from collections import deque
 from contextlib import suppress
+from dataclasses import dataclass, field
 
 from quorate.base import child_bugs
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError, Watcher
@@ -16,10 +17,38 @@ from quorate.console.past import Past
 from quorate.ops.keys.kubernetes import decompressed_size
 from quorate.proto.kv_pb2 import Event
 
-EVENTS_MAX = 50  # events buffered; older ones are only counted
-DIFFED_BYTES = 64 << 10  # larger values are dropped, and get no diff
+EVENTS_MAX, BYTES_MAX = 10_000, 16 << 20  # events buffered, and their keys; older ones are only counted
+DIFFED_BYTES = 64 << 10  # larger values are dropped and get no diff, like all once the buffer has BYTES_MAX of values
 READY_S = 1.0  # how long the first response waits for the watch to start
 IDLE_TIMEOUT_S = 90.0  # a feed stops after this long without a poll
+
+
+@dataclass
+class Buffer:
+    """The events since a page's last poll."""
+
+    events: deque[Event] = field(default_factory=deque)
+    dropped: int = 0  # the number of earlier events that did not fit
+    dropped_from: int = 0  # the revision of the first of those
+    lost: bool = False  # true if events were compacted before they arrived, or the cluster was restored
+    key_bytes: int = 0
+    value_bytes: int = 0  # of all that were added
+
+    def add(self, event: Event) -> None:
+        """Add a copy of an event, because the original keeps its whole response in memory."""
+        kept, size = Event(type=event.type), len(event.kv.value) + len(event.prev_kv.value)
+        kept.kv.key, kept.kv.version, kept.kv.mod_revision = event.kv.key, event.kv.version, event.kv.mod_revision
+        is_small = max(decompressed_size(event.kv.value), decompressed_size(event.prev_kv.value)) <= DIFFED_BYTES
+        if is_small and self.value_bytes + size <= BYTES_MAX:
+            kept.kv.value, kept.prev_kv.value = event.kv.value, event.prev_kv.value
+            self.value_bytes += size
+        self.events.append(kept)
+        self.key_bytes += len(kept.kv.key)
+        while len(self.events) > EVENTS_MAX or self.key_bytes > BYTES_MAX:
+            oldest = self.events.popleft().kv
+            self.key_bytes -= len(oldest.key)
+            self.dropped += 1
+            self.dropped_from = self.dropped_from or oldest.mod_revision
 
 
 class Feed:
@@ -33,10 +62,8 @@ class Feed:
         self.ready = asyncio.Event()  # set when the watch has started or failed
         self.problem: EtcdError | None = None
         self._watcher: Watcher
-        self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
-        self._others = 0
+        self._buffer = Buffer()
         self._past: Past | None = None
-        self._lost = False  # true if events were compacted before they arrived, or the cluster was restored
         self._idle_timeout = asyncio.timeout(IDLE_TIMEOUT_S)
         self._task = asyncio.get_running_loop().create_task(self._follow())
         self._task.add_done_callback(child_bugs.check_task)
@@ -52,7 +79,7 @@ class Feed:
                     try:
                         await self._watch()
                     except CompactedError as error:
-                        self._lost, self.revision = True, max(error.compact_revision - 1, 0)
+                        self._buffer.lost, self.revision = True, max(error.compact_revision - 1, 0)
         except EtcdError as error:
             self.problem = error
             self.ready.set()
@@ -66,7 +93,9 @@ class Feed:
             self.revision = watcher.revision
             self.ready.set()
             async for batch in watcher:
-                self._keep(batch.events)
+                for event in batch.events:
+                    self._buffer.add(event)
+                    self.revision = event.kv.mod_revision
 
     async def check_cluster(self) -> bool:
         """Return whether the cluster responds. If it was restored to an earlier revision, restart the watch."""
@@ -80,27 +109,17 @@ class Feed:
             return False
         self._past = Past(now.header.cluster_id, now.raftAppliedIndex, found.header.revision)
         if past is not None and not past.leads_to(now):
-            self._lost = True
+            self._buffer.lost = True
         if found.header.revision < seen:
-            self._lost, self.revision = True, found.header.revision
+            self._buffer.lost, self.revision = True, found.header.revision
             await self._watcher.close()
         return True
 
-    def _keep(self, events: list[Event]) -> None:
-        for event in events:
-            if max(decompressed_size(event.kv.value), decompressed_size(event.prev_kv.value)) > DIFFED_BYTES:
-                event.kv.value = event.prev_kv.value = b""
-            self.revision = event.kv.mod_revision
-        self._others += max(len(self._events) + len(events) - EVENTS_MAX, 0)
-        self._events.extend(events)
-
-    def take(self) -> tuple[list[Event], int, bool]:
-        """Drain the buffer. Return the newest events, the number of older ones dropped, and whether any were lost."""
+    def take(self) -> Buffer:
+        """Return the buffer, and begin a new one."""
         if not (self.ended or self._idle_timeout.expired()):
             self._idle_timeout.reschedule(asyncio.get_running_loop().time() + IDLE_TIMEOUT_S)
-        taken = list(self._events), self._others, self._lost
-        self._events.clear()
-        self._others, self._lost = 0, False
+        taken, self._buffer = self._buffer, Buffer()
         self.delivered = self.revision
         return taken
 

@@ -34,6 +34,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.console.browse import QueryStrategy
 from quorate.console.change import Deletion
+from quorate.console.fallback import Fallback
 from quorate.console.health import Health
 from quorate.errors import FAILED_PRECONDITION, PERMISSION_DENIED
 from quorate.ops.keys.paging import Ranges
@@ -91,11 +92,16 @@ class Sessions:
 
     def __init__(self, access: Access, announce: Callable[[str], None]) -> None:
         """`announce` is called with each new token, and with "" at shutdown."""
-        self._own = Session(access, access.client(), Health(access, lasting=True))
+        self._fallback = Fallback()
+        self._own = self._open(access, lasting=True)
         self._announce = announce
         self._sessions: dict[str, Session] = {}
         self._token = ""
         self._run = secrets.token_hex(8)
+
+    def _open(self, access: Access, *, lasting: bool = False) -> Session:
+        client = access.client()
+        return Session(access, client, Health(access, client, self._fallback, lasting=lasting))
 
     def start(self) -> None:
         """Start monitoring the cluster, and issue the first token."""
@@ -126,12 +132,16 @@ class Sessions:
         key = request.headers.get(KEY_HEADER, "").encode()
         return session if session is not None and hmac.compare_digest(key, session.key.encode()) else None
 
+    def has_signed_in(self, session: Session) -> bool:
+        """Return whether a session has its own etcd user, and not the console's credentials."""
+        return session.client is not self._own.client
+
     async def sign_in(self, session: Session, user: str, password: str) -> None:
         """Switch a session to an etcd user; "" selects the console's own credentials. Raises EtcdError."""
         new = self._own
         if user:
             access = replace(self._own.access, user=user, password=password, token="")
-            new = Session(access, access.client(), Health(access))
+            new = self._open(access.with_members(self._own.health.access.endpoints))
             try:
                 await _check_user(new.client)
             except EtcdError:
@@ -140,12 +150,12 @@ class Sessions:
         old = replace(session)
         session.access, session.client, session.health = new.access, new.client, new.health
         session.readable = new.readable
-        if old.client is not self._own.client:
+        if self.has_signed_in(old):
             await old.close()
 
     async def close(self) -> None:
         self._announce("")
-        signed_in = [each for each in self._sessions.values() if each.client is not self._own.client]
+        signed_in = filter(self.has_signed_in, self._sessions.values())
         await asyncio.gather(*[each.close() for each in [self._own, *signed_in]])
 
 

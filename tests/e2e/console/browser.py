@@ -201,6 +201,18 @@ class Browser:
         """Type text into the focused element."""
         self._call("Input.insertText", text=text)
 
+    def paste(self, text: str) -> None:
+        """Put text on the clipboard, and paste it into the focused element."""
+        copy = f"event => (event.clipboardData.setData('text/plain', {json.dumps(text)}), event.preventDefault())"
+        copy += " || event.stopPropagation()"  # the page does not see another program's copy
+        script = f"addEventListener('copy', {copy}, {{once: true, capture: true}}); document.execCommand('copy')"
+        self._call("Runtime.evaluate", expression=script, userGesture=True)
+        self.command("paste")
+
+    def command(self, name: str) -> None:
+        """Run an editing command, such as cut or undo, as its shortcut does."""
+        self._call("Input.dispatchKeyEvent", type="keyDown", commands=[name])
+
     def press(self, key: str) -> None:
         """Press and release a key, given as a letter or as a name such as ArrowDown."""
         text = {"text": key} if len(key) == 1 else {"text": "\r"} if key == "Enter" else {}

@@ -16,8 +16,8 @@ from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_pro
 from tests.support.waiting import until
 
 ON_DEMAND = (
-    "audit", "autopilot", "backups", "clients", "deleting", "download", "editor", "leases", "lists", "member",
-    "members", "runbook", "space",
+    "audit", "autopilot", "backups", "clients", "deleting", "diff", "download", "editor", "field", "help", "history",
+    "leases", "lists", "live", "member", "members", "review", "runbook", "signin", "space",
 )  # fmt: skip
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
 

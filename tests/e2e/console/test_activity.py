@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient, EtcdError
-from quorate.client.ops import put
+from quorate.client.ops import delete, put
 from quorate.console import audit
 from quorate.console.audit import PAGE
 from quorate.console.health import Health
 from quorate.ops.probe.access import Access
 from tests.e2e.console.browser import Browser
-from tests.e2e.console.pages import FITS, HTML, TEXT, navigate, sign_in
+from tests.e2e.console.pages import FITS, HTML, TEXT, navigate, open_session, sign_in
 from tests.e2e.console.serving import Console, console
 from tests.e2e.ops.archives import QUORATE
 from tests.support.cluster import cluster
@@ -58,13 +58,6 @@ def active(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
 def served(active: Member) -> Iterator[Console]:
     with console(active.endpoint, "--user=root:word") as served:
         yield served
-
-
-def open_session(browser: Browser, served: Console) -> None:
-    browser.run("window.stale = true")
-    browser.open(served.next_address())
-    browser.until("!window.stale && document.querySelector('nav')")
-    browser.problems.clear()
 
 
 @pytest.fixture
@@ -253,3 +246,12 @@ def test_audit_and_clients_pages_name_the_members_whose_data_is_missing(browser:
                 text = browser.until(f"{ROWS}.length && {TEXT}", 60)
                 assert "Not included: m2 (upstream etcd" in text
                 assert "No response from m3: " in text
+
+
+def test_audit_filter_for_puts_finds_those_of_transactions(page: Browser, active: Member) -> None:
+    with BlockingClient(active.endpoint, user="root", password="word") as client:
+        client.put("/puts/plain", "")
+        client.txn([], [put("/puts/txn", ""), delete("/puts/plain")])
+    navigate(page, "#/audit?key=/puts/&prefix=1&method=Put")
+    rows = page.until(f"{ROWS}.length && {ROWS}")
+    assert [row[3:5] for row in rows] == [["Txn", "put /puts/txn"], ["Put", "put /puts/plain"]]

@@ -23,6 +23,7 @@ from quorate.ops.probe.access import Access
 from quorate.ops.probe.state import ArchiveListing
 from quorate.testing import EmbeddedMember
 from tests.compat.http.scrape import scrape, value
+from tests.e2e.backup import s3
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.pages import FITS
 from tests.e2e.console.serving import address_of, console
@@ -193,3 +194,24 @@ def test_newest_restorable_time_range_is_derived_from_metrics(etcd: EmbeddedMemb
     (history,) = asyncio.run(work())["histories"]
     spans = [(each["start"], each["end"]) for each in history["windows"]]
     assert spans == [("2026-05-31T12:00:00.000000Z", "2026-06-01T11:59:59.000000Z")]
+
+
+@pytest.mark.tier("release")
+def test_encrypted_archive_in_a_bucket_is_listed_and_its_command_restores(
+    browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    s3.use_dummy_credentials(monkeypatch)
+    key = tmp_path / "backup.key"
+    recipient = run(*QUORATE, "backup", "keygen", str(key)).stdout.strip()
+    with s3.running_minio(tmp_path) as minio:
+        url = minio.url(minio.new_bucket())
+        with running("quorate", flags=[f"--backup-url={url}", f"--backup-recipient={recipient}"]) as member:
+            until(lambda: "restorable" in run(*QUORATE, "backup", "list", url).stdout, 60)
+            with opened(browser, member.endpoint, f"--backup-url={url}"):
+                assert s3.SECRET not in browser.run(TEXT)
+                browser.run("document.querySelector('details button').click()")
+                restore = shlex.split(browser.run(COMMANDS)[0])
+        assert restore[:4] == ["quorate", "restore", url, "--to"]
+        assert "--identity" in restore
+        done = run(*QUORATE, *restore[1:5], f"--identity={key}", f"--data-dir={tmp_path}/restored")
+        assert done.returncode == 0, done.stderr

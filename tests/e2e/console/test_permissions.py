@@ -146,7 +146,7 @@ def test_live_event_has_no_diff_when_the_time_budget_is_used_up(
             feeds.close()
             return found["events"]
 
-    assert asyncio.run(work()) == [{"key": "k", "kind": "created", "diff": []}]
+    assert asyncio.run(work()) == [{"key": "k", "kind": "created", "mod": 2, "diff": []}]
 
 
 def test_user_name_is_taken_from_the_client_certificate(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from quorate.console.display import review
+from quorate.console.display import HIDDEN_CHANGE, compare, review
 
 LIMIT = 100
 
@@ -61,3 +61,9 @@ def test_other_values_are_not_formatted(old: str, new: str) -> None:
     found = review(old, new, LIMIT)
     assert changed(found["lines"])
     assert list(found) == ["lines"]
+
+
+def test_change_of_a_secret_that_formatting_drops_is_not_shown() -> None:
+    old, new = [b'{"password":"hunter%d","password":""}' % number for number in (2, 3)]
+    assert compare(b"k", old, new, False, LIMIT) == {"diff": [HIDDEN_CHANGE], "veiled": True}
+    assert "hunter3" in "".join(compare(b"k", old, new, True, LIMIT)["diff"])

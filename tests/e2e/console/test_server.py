@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 from contextlib import ExitStack
+from graphlib import TopologicalSorter
 from http.client import HTTPResponse
 from pathlib import Path
 from types import SimpleNamespace
@@ -121,7 +122,7 @@ def test_static_files_are_small_and_use_no_external_url_or_inner_html() -> None:
     files = list(static.iterdir())
     # Measure file sizes without whitespace, so that reformatting a file cannot push it over the size limit.
     sizes = {path: len(b"".join(path.read_bytes().split())) for path in files}
-    assert sum(sizes[path] for path in files if path.stem not in ON_DEMAND) < 50_500
+    assert sum(sizes[path] for path in files if path.stem not in ON_DEMAND) < 48_200
     for name in ON_DEMAND:
         assert sum(sizes[path] for path in files if path.stem == name) < 10_100, name
     for path in files:
@@ -135,7 +136,7 @@ def test_console_is_read_only_without_the_write_flag(member: Member, client: Blo
     with console(member.endpoint) as served:
         assert served.get("session")["write"] is False
         seen = client.range("k").header.revision
-        for path in ("preview", "save", "delete", "restore", "bring-back"):
+        for path in ("preview", "save", "delete", "preview-restore", "restore", "preview-undo", "bring-back"):
             status, response = served.post(path, key="k", text="w", mod=seen, revision=seen, at=seen)
             assert (status, "--write" in response["error"]) == (403, True), path
     assert client.range("k").kvs[0].value == b"v"
@@ -256,7 +257,8 @@ def test_undo_restores_deleted_keys_except_those_written_since(served: Console, 
     assert [pair.key for pair in client.range("", prefix=True).kvs] == [b"/e"]
     client.put("/d/008", "written since")
     status, undone = bring_back(served, deletion)
-    assert (status, undone) == (200, {"written": 149, "more": False, "away": {"keys": [], "count": 0}})
+    skipped = {"away": {"keys": [], "count": 0}, "recreated": {"keys": ["/d/008"], "count": 1}}
+    assert (status, undone) == (200, {"written": 149, "more": False, **skipped})
     found = {pair.key: pair.value for pair in client.range("/d/", prefix=True).kvs}
     assert found == before | {b"/d/008": b"written since"}
 
@@ -273,7 +275,8 @@ def test_undo_does_not_restore_expired_leases_other_deletions_or_compacted_keys(
     (result,) = served.get("deletions")
     assert (result["key"], result["prefix"], result["count"], result["sure"]) == ("/locks/", True, 2, True)
     undone = bring_back(served, result)
-    assert undone == (200, {"written": 1, "more": False, "away": {"keys": ["/locks/a"], "count": 1}})
+    skipped = {"away": {"keys": ["/locks/a"], "count": 1}, "recreated": {"keys": [], "count": 0}}
+    assert undone == (200, {"written": 1, "more": False, **skipped})
     assert [pair.key for pair in client.range("/locks/", prefix=True).kvs] == [b"/locks/b"]
     assert served.get("deletions") == []
     assert served.post("bring-back", id=result["id"])[1] == {"error": "this deletion has already been undone"}
@@ -425,7 +428,7 @@ def test_live_feed_resends_changes_after_a_rendering_error(member: Member, monke
                 return found
 
             with monkeypatch.context() as patch:
-                patch.setattr(api, "_event", fail)
+                patch.setattr(api, "compare", fail)
                 with pytest.raises(MemoryError):
                     await wait()
             found = await wait()
@@ -586,3 +589,11 @@ def test_users_see_what_the_cluster_permits_them_to_read(member: Member, client:
             for user in root.users():
                 root.user_delete(user)
             root.role_delete("app")
+
+
+def test_scripts_have_no_import_cycle() -> None:
+    """The router's import of a page has no fixed name, and does not count."""
+    files = (Path(__file__).parents[3] / "src/quorate/console/static").glob("*.js")
+    imports = {path.name: re.findall(r'"\./(\w+\.js)"', path.read_text()) for path in files}
+    assert "editor.js" in imports["value.js"]
+    TopologicalSorter(imports).prepare()

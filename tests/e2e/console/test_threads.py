@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from quorate.client import KeyValue
-from quorate.console import api, display
+from quorate.console import api, browse, display, versions
+from quorate.console.live import Buffer
 from quorate.ops.keys.history import PUT, KeyHistory, Revision
 
 PAIR = KeyValue(key=b"a", value=b"value", mod_revision=2, version=2)
@@ -37,11 +38,11 @@ async def body() -> dict[str, str]:
     return {"key": "a", "text": "new", "mod": 1}
 
 
-async def cluster_responds() -> bool:
+async def cluster_responds(*_: Any) -> bool:
     return True
 
 
-FEED = SimpleNamespace(take=lambda: (FOUND.events, 0, False), delivered=2, ready=threading.Event(), problem="")
+FEED = SimpleNamespace(take=lambda: Buffer(FOUND.events), delivered=2, ready=threading.Event(), problem="")
 FEED.check_cluster = cluster_responds
 
 
@@ -84,8 +85,9 @@ def test_event_loop_keeps_running_while_a_value_is_rendered(
             monkeypatch.setattr(display, name, slow(getattr(display, name)))
         await call(REQUEST)
 
-    monkeypatch.setattr(api, "history", history)
+    monkeypatch.setattr(versions, "history", history)
     monkeypatch.setattr(api, "times_of", times)
+    monkeypatch.setattr(browse, "has_quorum", cluster_responds)
     asyncio.run(work())
     assert waited
     assert all(waited)

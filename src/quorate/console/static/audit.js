@@ -90,6 +90,13 @@ class Audit extends Report {
 				: "Writes, logins, and changes of users and members appear here.";
 		return [
 			missing(found),
+			/^(put|deleterange)$/i.test(method) &&
+				h(
+					"p.note",
+					"This includes such writes in transactions, which ",
+					h("code", "quorate blame"),
+					" lists under the method Txn.",
+				),
 			off.length > 0 && h("p.note", `The audit log is off on ${off.join(", ")}.`),
 			found.has_rules && h("p.note", "Rules in ", h("code", "--audit-log-rules"), " may leave records out."),
 			gaps.map(({ first, last, reason }) =>

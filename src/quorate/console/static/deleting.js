@@ -1,8 +1,8 @@
-// The dialogs that delete keys and undo a deletion. The keys are listed before they are deleted.
+// The dialogs that delete keys and undo a deletion. The keys are listed first.
 
-import { count, dialog, get, h, parent, plural, post, readable, sentence, table, toast } from "./dom.js";
+import { count, dialog, get, h, parent, plural, post, readable, reloadKeys, sentence, table, toast } from "./dom.js";
 import { go } from "./main.js";
-import { reloadTree, when } from "./value.js";
+import { choice, when } from "./review.js";
 
 export async function remove(key, prefix, problem) {
 	const found = await get("doomed", { key, prefix: prefix || null });
@@ -11,8 +11,8 @@ export async function remove(key, prefix, problem) {
 		try {
 			const gone = await post("delete", found.what);
 			toast(`Deleted ${plural(gone.count, "key")}`, gone.count && "Undo", () => undo(gone.id));
-			reloadTree();
 			go("keys", { in: parent(key) });
+			reloadKeys();
 		} catch (error) {
 			if (error.status !== 409) throw error;
 			remove(key, prefix, sentence(error.message));
@@ -23,11 +23,7 @@ export async function remove(key, prefix, problem) {
 		problem && h("p.problem", problem),
 		names(found),
 		h("p.note", "You can undo this from “Deletions” until the history is compacted or the console exits."),
-		h(
-			"div.row",
-			h("button", { click: () => box.close() }, "Cancel"),
-			h("button.danger.main", { click: act }, "Delete"),
-		),
+		choice("button.danger.main", "Delete", act),
 	);
 }
 
@@ -39,24 +35,33 @@ const names = ({ keys, count: all }) =>
 	);
 
 async function undo(id) {
+	const found = await post("preview-undo", { id });
+	const box = dialog(
+		`Restore ${plural(found.count, "key")}?`,
+		names(found),
+		h("p.note", "Keys that another client has written since then stay as they are."),
+		choice("button.main", "Restore", () => (box.close(), restore(id))),
+	);
+}
+
+async function restore(id) {
 	try {
 		let back;
 		do {
 			back = await post("bring-back", { id });
 			toast(`Restored ${plural(back.written, "key")}${back.more ? " so far…" : ""}`);
 		} while (back.more);
-		const { away: skipped } = back;
-		if (skipped.count)
-			dialog(
-				"Some keys were not restored",
-				h(
-					"p",
-					"These keys are too large to write, or their lease has expired or is shared with keys that you cannot access.",
-				),
-				names(skipped),
-			);
+		const skipped = [
+			[back.recreated, "Another client has written these keys since the deletion."],
+			[
+				back.away,
+				"These keys are too large to write, or their lease has expired or is shared with keys that you cannot access.",
+			],
+		].filter(([keys]) => keys.count);
+		if (skipped.length)
+			dialog("Some keys were not restored", ...skipped.flatMap(([keys, why]) => [h("p", why), names(keys)]));
 	} finally {
-		reloadTree();
+		reloadKeys();
 	}
 }
 

@@ -1,5 +1,16 @@
 // DOM construction, API requests and formatting.
 
+// Ignore a second click until the action of the first has ended.
+const single = (act, busy) => async (event) => {
+	if (busy) return;
+	busy = true;
+	try {
+		await act(event);
+	} finally {
+		busy = false;
+	}
+};
+
 const maker =
 	(space) =>
 	(tag, ...children) => {
@@ -8,7 +19,7 @@ const maker =
 		const node = space ? document.createElementNS(space, name) : document.createElement(name);
 		if (classes.length) node.setAttribute("class", classes.join(" "));
 		for (const [name, value] of Object.entries(props)) {
-			if (typeof value === "function") node.addEventListener(name, value);
+			if (typeof value === "function") node.addEventListener(name, name === "click" ? single(value) : value);
 			else if (value === true) node.setAttribute(name, "");
 			else if (value !== false && value != null) node.setAttribute(name, value);
 		}
@@ -85,11 +96,14 @@ export async function request(path, { quiet, ...options }) {
 	}
 	const answer = await response.json().catch(() => ({}));
 	options.signal?.throwIfAborted();
+	if (answer.outage) dispatchEvent(new CustomEvent("sampled", { detail: answer.outage }));
 	const refused = new Refused(response.status, answer);
 	if (!quiet && (answer.locked || answer.denied)) dispatchEvent(new CustomEvent("refused", { detail: refused }));
 	if (response.ok) return answer;
 	throw refused;
 }
+
+export const reloadKeys = () => dispatchEvent(new Event("changed"));
 
 // -- Keys are bytes, so they are percent-encoded except on screen
 
@@ -188,8 +202,8 @@ export const empty = (title, text, more) => h("div.empty", { role: "status" }, h
 export const failure = (error, again) =>
 	empty(
 		error.status === 403 ? "Permission denied" : "Request failed",
-		sentence(error.message),
-		again && h("button", { click: again }, "Retry"),
+		sentence(error.message.replace(/^permission denied: /, "")),
+		again && error.status !== 403 && h("button", { click: again }, "Retry"),
 	);
 
 export const sentence = (text) =>

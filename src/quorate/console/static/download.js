@@ -32,7 +32,12 @@ export function download(prefix) {
 	const box = dialog(
 		"Download this prefix?",
 		h("p", "The file has all keys and values under the prefix. ", h("b", "Secrets are not masked in it.")),
-		h("p.note", "To load it into a cluster, run ", h("code", `quorate import ${name}`), "."),
+		h(
+			"p.note",
+			"To load it into a cluster, run ",
+			h("code", `quorate import ${name}`),
+			". It skips keys that have a lease.",
+		),
 		status,
 		h("div.row", h("button", { click: () => box.close() }, "Cancel"), start),
 	);

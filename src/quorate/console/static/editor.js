@@ -1,8 +1,9 @@
 // The dialogs that create a key and edit a value. A diff is shown before saving.
 
-import { count, dialog, encode, h, post, readable, sentence, toast } from "./dom.js";
+import { diff, visible } from "./diff.js";
+import { bytes, count, dialog, encode, get, h, post, readable, reloadKeys, sentence, toast } from "./dom.js";
+import { valueField } from "./field.js";
 import { go } from "./main.js";
-import { diff, reloadTree } from "./value.js";
 
 export function create(level) {
 	const name = h("input", { value: readable(level), "aria-label": "Key" });
@@ -11,10 +12,7 @@ export function create(level) {
 		box.close();
 		const above = readable(level); // may escape non-text bytes
 		const key = name.value.startsWith(above) ? level + encode(name.value.slice(above.length)) : encode(name.value);
-		edit(key, "", 0, () => {
-			reloadTree();
-			go("keys", { key });
-		});
+		open(key, "", 0);
 	};
 	const box = dialog("New key", h("form", { submit }, name, h("div.row", h("button.main", "Next"))));
 }
@@ -41,15 +39,23 @@ function markChange(block) {
 	while (start + end < shorter && old[start] === now[start]) start += 1;
 	while (start + end < shorter && old.at(-end - 1) === now.at(-end - 1)) end += 1;
 	[old, now].forEach((letters, at) => {
-		const part = (from, to) => letters.slice(from, to).join("");
-		rows[at].replaceChildren(part(0, start), h("mark", part(start, -end)), part(-end));
+		const part = (from, to) => visible(letters.slice(from, to).join(""));
+		rows[at].replaceChildren(...part(0, start), h("mark", part(start, -end)), ...part(-end));
 	});
 	return block;
 }
 
-export function edit(key, text, seen, done) {
-	const field = h("textarea", { "aria-label": "Value", rows: 18 });
-	field.value = text;
+export async function edit(key) {
+	const { text, mod } = await get("raw", { key });
+	open(key, text, mod);
+}
+
+// A diff does not show how a new value ends.
+const ending = (text) =>
+	h("p.note", `${bytes(new Blob([text]).size)}, ${/[\r\n]$/.test(text) ? "with" : "without"} a final line break.`);
+
+function open(key, text, seen) {
+	const [field, typed] = valueField(text);
 	const problem = h("p.problem", { role: "alert" });
 	const invalid = h("p.problem", { role: "alert", hidden: true });
 	const changes = h("div.value");
@@ -62,16 +68,18 @@ export function edit(key, text, seen, done) {
 			warning,
 			problem: others,
 			...diffs
-		} = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
+		} = await post("preview", { key, text: typed(), mod: seen }).finally(() => (field.readOnly = false));
 		problem.textContent = others && sentence(others);
 		invalid.hidden = !warning;
 		invalid.textContent = warning && sentence(warning);
 		now = mod;
 		changes.replaceChildren(
-			...(diffs.lines.length ? reviewed(diffs) : [h("p.note", same ? "No changes." : "The value is empty.")]),
+			...(diffs.lines.length
+				? [...reviewed(diffs), ending(typed())]
+				: [h("p.note", same ? "No changes." : "The value is empty.")]),
 		);
 		field.hidden = true;
-		const label = warning ? "Save anyway" : now ? "Save" : "Create";
+		const label = warning ? "Save anyway" : !now ? "Create" : seen ? "Save" : "Overwrite";
 		buttons.replaceChildren(
 			h("button", { click: back }, "Back"),
 			same ? "" : h(warning ? "button.danger.main" : "button.main", { click: save }, label),
@@ -85,10 +93,11 @@ export function edit(key, text, seen, done) {
 	const save = async () => {
 		buttons.inert = true;
 		try {
-			const { revision } = await post("save", { key, text: field.value, mod: now });
+			const { revision } = await post("save", { key, text: typed(), mod: now });
 			box.close();
 			toast(`Saved as revision ${count(revision)}`);
-			done();
+			go("keys", { key });
+			reloadKeys();
 		} catch (error) {
 			buttons.inert = false;
 			problem.textContent = sentence(error.message);
@@ -99,8 +108,11 @@ export function edit(key, text, seen, done) {
 	const box = dialog(readable(key), field, problem, changes, invalid, buttons);
 	box.addEventListener(
 		"cancel",
-		(event) => field.value === text || confirm("Discard your changes?") || event.preventDefault(),
+		(event) => typed() === text || confirm("Discard your changes?") || event.preventDefault(),
 	);
+	const keep = (event) => box.open && typed() !== text && event.preventDefault();
+	addEventListener("beforeunload", keep);
+	box.addEventListener("close", () => removeEventListener("beforeunload", keep));
 	back();
 	field.focus();
 }

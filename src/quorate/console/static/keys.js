@@ -1,10 +1,11 @@
 // The Keys page: a lazily loaded tree, and search.
 
-import { count, empty, encode, failure, get, h, parent, plural, readable, shortened } from "./dom.js";
+import { count, empty, encode, failure, get, h, parent, plural, readable, request, shortened } from "./dom.js";
 import { link, session } from "./main.js";
 import { deleting } from "./value.js";
 
 const TYPING_MS = 200;
+const RETRY_MS = 5000;
 const OPENED = 5; // levels that auto-expand if they are an only child
 const FOUND = 300; // search results per page
 const KEPT = 16; // characters at the end of a name that stay visible
@@ -38,26 +39,46 @@ class Keys extends HTMLElement {
 			),
 			this.detail,
 		);
-		this.read = () => {
-			this.unsure.hidden = true;
-			this.tree.replaceChildren();
-			this.ready = this.load(this.tree, "");
-		};
 		this.read();
-		addEventListener("changed", this.read);
+		addEventListener("changed", this);
+		this.addEventListener("stale", () => this.doubt());
+	}
+
+	read() {
+		this.unsure.hidden = true;
+		this.tree.replaceChildren();
+		this.ready = this.load(this.tree, "");
+	}
+
+	// The keys have changed, or quorum has returned.
+	handleEvent() {
+		this.read();
+		this.find(this.search.value);
+		this.detail.again();
+		if (this.chosen) this.reveal(this.chosen);
+	}
+
+	// Show the note about quorum, until a quorum responds again.
+	async doubt() {
+		if (!this.unsure.hidden) return;
+		this.unsure.hidden = false;
+		while (this.isConnected && !this.unsure.hidden) {
+			await new Promise((done) => setTimeout(done, RETRY_MS));
+			if ((await request("level", { quiet: true }).catch(() => ({}))).sure) this.handleEvent();
+		}
 	}
 
 	disconnectedCallback() {
-		removeEventListener("changed", this.read);
+		removeEventListener("changed", this);
 		this.searching?.abort();
 	}
 
-	async show({ key, in: level, search }) {
+	async show({ key, in: level, search, at, past }) {
 		const chosen = key ?? level;
 		this.classList.toggle("chosen", Boolean(key));
 		this.classList.toggle("level", Boolean(level));
 		if (search) this.search.focus();
-		this.detail.show(key, level);
+		this.detail.show(key, level, { at, past });
 		if (chosen) await this.reveal(chosen);
 	}
 
@@ -65,7 +86,7 @@ class Keys extends HTMLElement {
 		const wait = setTimeout(() => list.append(h("li.wait", "Loading…")), 150);
 		try {
 			const answer = await get("level", { in: level, from }).finally(() => clearTimeout(wait));
-			this.unsure.hidden &&= answer.sure;
+			if (!answer.sure) this.doubt();
 			for (const each of list.querySelectorAll(":scope > .wait, :scope > .more, :scope > .more ~ li"))
 				each.remove();
 			const known = new Set([...list.children].map((item) => item.dataset.name));
@@ -187,7 +208,7 @@ class Keys extends HTMLElement {
 			try {
 				do {
 					const answer = await get("search", { text: encode(text), from: next, at }, signal);
-					this.unsure.hidden &&= answer.sure;
+					if (!answer.sure) this.doubt();
 					for (const each of answer.entries.filter(({ name }) => !known.has(name))) {
 						known.add(each.name);
 						keys += !each.level;

@@ -2,7 +2,6 @@
 
 import {
 	Refused,
-	dialog,
 	empty,
 	failure,
 	get,
@@ -14,7 +13,6 @@ import {
 	request,
 	sentence,
 	svg,
-	table,
 	toast,
 	withCode,
 } from "./dom.js";
@@ -32,18 +30,9 @@ const PAGES = {
 	audit: ["Audit", "M3.5 2h9v12h-9zM6 5.5h4M6 8h4M6 10.5h2"],
 };
 
-const SHORTCUTS = [
-	["/", "Search"],
-	["1 – 9, 0", "Go to a page"],
-	["↑ ↓", "Move in the tree"],
-	["→ ←", "Expand or collapse a prefix"],
-	["c", "Copy command"],
-	["t", "Switch theme"],
-	["?", "Show this help"],
-];
-
 export const session = {};
 let page;
+let live; // that page keeps its list while another one is shown
 
 // -- Routing: #/page?name=value&...
 
@@ -68,14 +57,14 @@ export const go = (name, params) => (location.hash = link(name, params));
 async function show() {
 	const [name, params] = place();
 	for (const each of document.querySelectorAll("nav a")) {
-		each.toggleAttribute("aria-current", each.hash === link(name));
+		each.toggleAttribute("aria-current", each.hash.split("?")[0] === link(name));
 	}
 	document.title = `${PAGES[name][0]} · Quorate console`;
 	if (page?.localName !== `page-${name}`) {
 		const hash = location.hash;
 		await import(`./${name}.js`);
 		if (location.hash !== hash) return;
-		page = h(`page-${name}`);
+		page = name === "live" ? (live ??= h("page-live")) : h(`page-${name}`);
 		document.querySelector("main").replaceChildren(page);
 	}
 	page.show(params);
@@ -87,7 +76,6 @@ function frame() {
 	const links = Object.entries(PAGES).map(([name, [title, path]]) =>
 		h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title),
 	);
-	const userButton = h("button.user.link", { click: () => signIn() }, session.user || "Sign in");
 	document.body.replaceChildren(
 		h(
 			"nav",
@@ -103,7 +91,7 @@ function frame() {
 				"div.foot",
 				!session.write &&
 					h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"),
-				userButton,
+				h("span.account", account()),
 			),
 			h(
 				"div.foot",
@@ -124,81 +112,70 @@ function toggleTheme() {
 	look.colorScheme = localStorage.theme = dark ? "light" : "dark";
 }
 
-function help() {
-	dialog(
-		"Keyboard shortcuts",
-		table(
-			"plain",
-			SHORTCUTS.map(([key, text]) => [h("kbd", key), text]),
-		),
-	);
-}
+const help = async () => (await import("./help.js")).help();
 
 // -- The banner about members that are down
 
-async function watchMembers(banner, before) {
-	const found = await request("outage", { quiet: true }).catch(() => ({ down: [] }));
-	const { down, quorum_lost: lost, advice, silent } = found;
-	const now = JSON.stringify(found);
-	if (now !== before) {
-		const names = down
-			.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`)
-			.join(", ");
-		const title = silent ? "No member responds." : lost ? sentence(lost) : `${plural(down.length, "member")} down:`;
-		const help = silent ? "Check the members and the network path to them." : lost && `All writes fail. ${advice}`;
-		const text = h(
-			"p",
-			h("b", title),
-			help && " Down:",
-			` ${names}. `,
-			help && withCode(help),
-			" ",
-			h("a", { href: "#/" }, "Details"),
-		);
-		banner.replaceChildren(down.length ? text : "");
-	}
-	setTimeout(watchMembers, 5000, banner, now);
+async function watchMembers() {
+	await request("outage", { quiet: true }).catch(() => showOutage({ down: [] }));
+	setTimeout(watchMembers, 5000);
 }
+
+// When the banner changes, the event "outage" tells the page to read its data again.
+function showOutage(found) {
+	const { down, quorum_lost: lost, advice, silent } = found;
+	if (JSON.stringify(session.outage) === JSON.stringify(found)) return;
+	session.outage = found;
+	const names = down
+		.map(({ name, id, learner }) => `${learner ? "learner " : ""}${name}${id && ` (ID ${id})`}`)
+		.join(", ");
+	const title = silent ? "No member responds." : lost ? sentence(lost) : `${plural(down.length, "member")} down:`;
+	const help = silent ? "Check the members and the network path to them." : lost && `All writes fail. ${advice}`;
+	const text = h(
+		"p",
+		h("b", title),
+		help && " Down:",
+		` ${names}. `,
+		help && withCode(help),
+		" ",
+		h("a", { href: "#/" }, "Details"),
+	);
+	document.querySelector(".outage")?.replaceChildren(down.length ? text : "");
+	dispatchEvent(new Event("outage"));
+}
+
+addEventListener("sampled", ({ detail }) => showOutage(detail));
 
 // -- Sign-in
 
-let signInBox;
+const signIn = async (reason) => (await import("./signin.js")).signIn(session.user, reason, announceUser);
 
-function signIn(reason = "") {
-	if (signInBox?.open) return;
-	const name = h("input", { autocomplete: "username", value: session.user, required: true });
-	const password = h("input", { type: "password", autocomplete: "current-password" });
-	const problem = h("p.problem", { role: "alert" }, reason);
-	const enter = async (event) => {
-		event.preventDefault();
-		try {
-			await post("sign-in", { user: name.value, password: password.value });
-			signInBox.close();
-			switchUser((localStorage.user = name.value));
-		} catch (error) {
-			problem.textContent = sentence(error.message);
-		}
-	};
-	signInBox = dialog(
-		"Sign in to the cluster",
-		h(
-			"form",
-			{ submit: enter },
-			h("label", "User", name),
-			h("label", "Password", password),
-			problem,
-			h("div.row", h("button.main", "Sign in")),
-		),
-	);
+async function signOut() {
+	await post("sign-in", { user: "", password: "" });
+	await announceUser();
 }
 
-function switchUser(user) {
-	if (session.user && session.user !== user) {
-		for (const each of document.querySelectorAll("dialog")) each.close();
-		document.querySelector(".toast").hidePopover();
-	}
-	document.querySelector(".user").textContent = (session.user = user) || "Sign in";
+// The other tabs follow, also if the user is the same.
+function announceUser() {
+	localStorage.signedIn = Date.now();
+	return switchUser();
+}
+
+const account = () => [
+	h("button.user.link", { click: () => signIn() }, session.user || "Sign in"),
+	session.signed_in ? h("button.link", { click: signOut }, "Sign out") : "",
+];
+
+async function switchUser() {
+	const { user } = session;
+	Object.assign(session, await get("session"));
+	localStorage.user = session.user;
+	const isOther = user && user !== session.user;
+	for (const each of document.querySelectorAll(isOther ? "dialog" : "dialog:has([type=password])")) each.close();
+	if (isOther) document.querySelector(".toast").hidePopover();
+	document.querySelector(".account").replaceChildren(...account());
 	page = null; // it may hold the previous user's data
+	if (user !== session.user) live = null;
 	show();
 }
 
@@ -211,11 +188,12 @@ addEventListener("refused", ({ detail }) => {
 			),
 		);
 	} else if (!session.user) signIn("This cluster requires authentication.");
+	else if (detail.answer.login) signIn("The cluster no longer accepts your password. Sign in again.");
 });
 
 // Another tab signed in, and all tabs share the session.
-addEventListener("storage", ({ key, newValue }) => {
-	if (key === "user") switchUser(newValue);
+addEventListener("storage", ({ key }) => {
+	if (key === "user" || key === "signedIn") switchUser();
 });
 
 addEventListener("unhandledrejection", (event) => {
@@ -239,12 +217,15 @@ export function path(name, page) {
 	return h("span.path", parts);
 }
 
+// Upstream's etcdctl lacks some commands.
+export function commandLine(words) {
+	const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
+	return h("code", `${session.command.replace("etcdctl", program)} ${words}`);
+}
+
 function commandButton(command) {
 	const copy = async () => {
-		const words = command();
-		// Upstream's etcdctl lacks these commands.
-		const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
-		const code = h("code", `${session.command.replace("etcdctl", program)} ${words}`);
+		const code = commandLine(command());
 		// If copying is denied, the text can still be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(
 			() => "Copied ",
@@ -259,7 +240,7 @@ function commandButton(command) {
 
 addEventListener("keydown", (event) => {
 	if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
-	const name = Object.keys(PAGES)["1234567890".indexOf(event.key)];
+	const link = document.querySelectorAll("nav a:not(.brand)")["1234567890".indexOf(event.key)];
 	const act =
 		{
 			"?": help,
@@ -270,7 +251,7 @@ addEventListener("keydown", (event) => {
 				field ? field.focus() : go("keys", { search: "-" });
 			},
 		}[event.key] ??
-		(name && (() => go(name)));
+		(link && (() => link.click()));
 	if (act) {
 		event.preventDefault();
 		act();
@@ -292,7 +273,7 @@ async function start() {
 		return;
 	}
 	frame();
-	watchMembers(document.querySelector(".outage"));
+	watchMembers();
 	localStorage.user = session.user;
 	addEventListener("hashchange", show);
 	show();

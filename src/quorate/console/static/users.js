@@ -49,7 +49,12 @@ function list(title, column, all, of) {
 
 function permission({ kind, scope, key, end }) {
 	const [from, to] = [key, end].map((name) => h("code", readable(name ?? "")));
-	const where = { all: "all keys", key: from, prefix: [from, "…"], range: [from, " up to ", to] };
+	const where = {
+		all: "all keys",
+		key: from,
+		prefix: [from, "…"],
+		range: end === "%00" ? [from, " and all later keys"] : [from, " up to ", to],
+	};
 	return h("div", `${kind} `, where[scope]);
 }
 

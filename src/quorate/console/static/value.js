@@ -1,14 +1,16 @@
 // The detail pane of the Keys page, for a key or a level.
 
-import { bytes, count, empty, facts, failure, get, h, plural, post, quoted, seconds, sentence, toast } from "./dom.js";
-import { head, link, path, session } from "./main.js";
+import { bytes, count, empty, facts, failure, get, h, plural, quoted, seconds, sentence } from "./dom.js";
+import { go, head, link, path, session } from "./main.js";
 
 class KeyValue extends HTMLElement {
+	// The options are `past` for the History tab, `at` for an earlier version, `reveal` and `whole`.
 	async show(key, level, options = {}) {
 		this.asked?.abort();
 		this.asked = new AbortController();
 		this.key = key;
 		this.level = level;
+		this.options = options;
 		if (!key && !level) {
 			this.replaceChildren(
 				empty(
@@ -21,53 +23,86 @@ class KeyValue extends HTMLElement {
 		}
 		this.replaceChildren(this.head(), h("p.note", "Loading…"));
 		try {
-			await (key ? this.showKey(options) : this.showLevel());
+			await (key ? this.showKey() : this.showLevel());
 		} catch (error) {
 			if (error.name !== "AbortError")
 				this.replaceChildren(
 					this.head(),
-					failure(error, () => this.show(key, level, options)),
+					failure(error, () => this.again()),
 				);
 		}
 	}
 
+	again(more) {
+		return this.show(this.key, this.level, { ...this.options, ...more });
+	}
+
+	// Return a note if no quorum has confirmed an answer.
+	stale({ sure }) {
+		if (!sure) this.dispatchEvent(new Event("stale", { bubbles: true }));
+		return sure ? "" : h("p.problem", "Read without quorum, so this may be stale.");
+	}
+
 	head(...tools) {
 		const name = this.key ?? this.level;
+		const { at } = this.options;
+		const flags = !this.key ? "--prefix --keys-only " : at ? `--rev=${Number(at)} ` : "";
 		const title = [h("a.back", { href: "#/keys" }, "← Keys"), path(name, "keys")];
 		return head(
 			title,
-			() => `get ${this.key ? "" : "--prefix --keys-only "}${quoted(name)}`,
+			() => `get ${flags}${quoted(name)}`,
 			tools,
 			h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
 		);
 	}
 
-	async showKey(options) {
-		const found = await get("value", { key: this.key, ...options }, this.asked.signal);
-		const body = found.missing || options.past ? await this.history() : this.value(found, options);
-		if (found.missing) {
-			this.replaceChildren(this.head(), empty("Key not found", "Its retained history:"), body);
-			return;
-		}
-		const tab = (title, past) =>
+	async showKey() {
+		const { key, asked } = this;
+		const { at, past, reveal, whole } = this.options;
+		const found = await get("value", { key, at, reveal, whole }, asked.signal);
+		const secrets = h(
+			"p.note",
+			"Secrets are hidden. A fingerprint changes when its secret does. ",
+			h("button.link", { click: () => this.again({ reveal: 1 }) }, "Show secrets"),
+		);
+		const tab = (title, shown, params) =>
 			h(
 				"button",
-				{
-					role: "tab",
-					"aria-selected": `${past === options.past}`,
-					click: () => this.show(this.key, "", { past }),
-				},
+				{ role: "tab", "aria-selected": `${Boolean(shown)}`, click: () => go("keys", { key, ...params }) },
 				title,
 			);
+		const tabs = h(
+			"div.tabs",
+			{ role: "tablist" },
+			tab("Value", !past && !at),
+			tab("History", past, { past: 1 }),
+			at && tab(`At revision ${count(Number(at))}`, true, { at }),
+		);
+		if (found.missing && at) {
+			const reason = found.compacted ? "That revision has been compacted." : "The key did not exist then.";
+			this.replaceChildren(this.head(), tabs, empty("Version not found", reason));
+			return;
+		}
+		const body =
+			found.missing || past
+				? await (await import("./history.js")).history(key, found.mod ?? 0, reveal, secrets, asked.signal)
+				: this.value(found, secrets);
+		if (found.missing) {
+			this.replaceChildren(this.head(), this.stale(found), empty("Key not found", "Its retained history:"), body);
+			return;
+		}
+		const writes = session.write && !at;
 		this.replaceChildren(
 			this.head(
-				session.write && found.editable && h("button", { click: () => this.edit() }, "Edit"),
-				session.write && h("button.danger", { click: () => remove(this.key, false) }, "Delete"),
+				writes && found.editable && h("button", { click: () => edit(key) }, "Edit"),
+				writes && h("button.danger", { click: () => remove(key, false) }, "Delete"),
 			),
+			this.stale(found),
 			facts(
 				`version ${count(found.version)}`,
 				`revision ${count(found.mod)}`,
 				bytes(found.size),
+				writes && !found.editable && "not plain text, so it cannot be edited here",
 				found.ttl &&
 					h(
 						"a",
@@ -78,74 +113,30 @@ class KeyValue extends HTMLElement {
 						`lease expires in ${seconds(found.ttl)} unless renewed`,
 					),
 			),
-			h("div.tabs", { role: "tablist" }, tab("Value"), tab("History", 1)),
+			tabs,
 			body,
 		);
 	}
 
-	value({ text, form, note, veiled: redacted, cut }, options) {
-		const again = (more) => () => this.show(this.key, "", { ...options, ...more });
+	value({ text, form, note, veiled, cut }, secrets) {
 		return h(
 			"div.value",
 			note && h("p.note", sentence(note)),
-			redacted &&
-				h(
-					"p.note",
-					"Secrets are hidden. A fingerprint changes when its secret does. ",
-					h("button.link", { click: again({ reveal: 1 }) }, "Show secrets"),
-				),
+			veiled && secrets,
 			text ? h(`pre.${form}`, { tabindex: 0 }, paint(text)) : h("p.note", "The value is empty."),
-			cut && h("button.link", { click: again({ whole: 1 }) }, "Show the full value"),
+			cut && h("button.link", { click: () => this.again({ whole: 1 }) }, "Show the full value"),
 		);
 	}
 
-	async history() {
-		const { revisions, now, before } = await get("history", { key: this.key }, this.asked.signal);
-		const steps = revisions.map((step, at) => {
-			const restore =
-				session.write &&
-				at > 0 &&
-				step.kind !== "deleted" &&
-				h("button.link", { click: () => this.restore(step, now) }, "Restore");
-			return h(
-				"li",
-				facts(
-					h("b", step.kind),
-					step.at && when(step.at),
-					`revision ${count(step.mod)}`,
-					step.size > 0 && bytes(step.size),
-					restore,
-				),
-				step.diff && (step.diff.length ? diff(step.diff) : h("p.note", "Rewritten with no visible change.")),
-			);
-		});
-		return h("ol.history", steps, h("li.note", sentence(before)));
-	}
-
-	async restore(step, now) {
-		try {
-			await post("restore", { key: this.key, at: step.mod, mod: now });
-			toast(`Restored the value from revision ${count(step.mod)}`);
-			if (!now) reloadTree();
-		} finally {
-			this.show(this.key);
-		}
-	}
-
-	async edit() {
-		const { key } = this;
-		const { text, mod } = await get("raw", { key });
-		edit(key, text, mod, () => document.querySelector("key-value")?.show(key));
-	}
-
 	async showLevel() {
-		const found = await get("doomed", { key: this.level, prefix: 1 }, this.asked.signal);
+		const found = await get("count", { in: this.level }, this.asked.signal);
 		this.replaceChildren(
 			this.head(
 				session.write &&
 					found.count > 0 &&
 					h("button.danger", { click: () => remove(this.level, true) }, "Delete all"),
 			),
+			this.stale(found),
 			facts(`${plural(found.count, "key")} under this prefix`),
 			h(
 				"div.row",
@@ -160,9 +151,6 @@ class KeyValue extends HTMLElement {
 
 const download = async (level) => (await import("./download.js")).download(level);
 
-export const when = (time) =>
-	new Date(time * 1000).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
-
 // Highlight field names.
 function paint(text) {
 	return text
@@ -170,20 +158,10 @@ function paint(text) {
 		.map((part, at) => (at % 2 ? h("i", part) : part));
 }
 
-export function diff(lines) {
-	const kinds = { "+": "ins", "-": "del" };
-	return h(
-		"pre.diff",
-		lines.map((line) => (line[0] === "@" ? h("hr") : h(kinds[line[0]] ?? "span", `${line}\n`))),
-	);
-}
-
 // -- Edits and deletions, each with a preview
 
-export const reloadTree = () => dispatchEvent(new Event("changed"));
-
 const create = async (level) => (await import("./editor.js")).create(level);
-const edit = async (...args) => (await import("./editor.js")).edit(...args);
+const edit = async (key) => (await import("./editor.js")).edit(key);
 export const deleting = () => import("./deleting.js");
 const remove = async (...args) => (await deleting()).remove(...args);
 
