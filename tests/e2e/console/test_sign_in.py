@@ -1,4 +1,4 @@
-"""In Chromium: signing in and out, and what a restricted user is told."""
+"""In Chromium: signing in and out, and the messages for a restricted user."""
 
 import pytest
 
