@@ -185,7 +185,7 @@ async def from_quorum[T](client: Client, read: Callable[[], Coroutine[Any, Any, 
             except TimeoutError:
                 raise channel.unreachable() from None
             reads.append(create_task(read()))
-            if await agrees(client, timeout_s):
+            if await _confirms(client, timeout_s):
                 return await reads[-1], True
             channel.leave(link)
         for response in as_completed(reads):
@@ -200,7 +200,21 @@ async def from_quorum[T](client: Client, read: Callable[[], Coroutine[Any, Any, 
 
 async def has_quorum(client: Client) -> bool:
     """Move the client to a member that has quorum, and return whether there is one. Raises EtcdError."""
-    return (await from_quorum(client, lambda: sleep(0)))[1]
+    if (await from_quorum(client, lambda: sleep(0)))[1]:
+        return True
+    # If even a request that needs no quorum is slow, the check has failed because of the network.
+    begun_s = time.monotonic()
+    await client.status()
+    took_s = time.monotonic() - begun_s
+    return took_s > RESPONSE_TIMEOUT_S / 2 and await _confirms(client, RESPONSE_TIMEOUT_S + 2 * took_s)
+
+
+async def _confirms(client: Client, timeout_s: float) -> bool:
+    """Like `agrees`, but canceled: after a deadline the client would log in again, which needs quorum."""
+    with suppress(TimeoutError):
+        async with timeout(timeout_s):
+            return await agrees(client)
+    return False
 
 
 async def read_level(

@@ -11,7 +11,7 @@ from contextlib import suppress
 from http import HTTPStatus
 
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.ports import accepts_connections, hangs
+from quorate.ops.probe.ports import TLS_TIMEOUT_S
 from quorate.ops.probe.scrape import scrape
 
 
@@ -35,17 +35,23 @@ class Fallback:
             self.members = [each for each, cluster in sampled.items() if cluster == self._cluster] or self.members
         if not self.members or not sampled.keys().isdisjoint(given):
             return None
-        for target in map(access.target, given):
-            if await accepts_connections(target) and not await hangs(target):
+        for endpoint in given:  # a tunnel accepts connections also if nothing is behind it
+            with suppress(OSError, ValueError):
+                await _get(access, endpoint, "/version", TLS_TIMEOUT_S)
                 return None
         return [each for each in self.members if sampled.get(each) in (0, self._cluster)]
+
+
+async def _get(access: Access, endpoint: str, path: str, timeout_s: float) -> int:
+    """Return the status of an HTTP request. Raises OSError, or ValueError if the response is not HTTP."""
+    async with asyncio.timeout(timeout_s):
+        return (await scrape(access.target(endpoint), access.tls, path)).status
 
 
 async def _is_proxy(access: Access, endpoint: str) -> bool:
     """Tell a gRPC proxy by a route of its own, because it can forward the member list and /metrics. Raises OSError."""
     try:
-        async with asyncio.timeout(access.timeout_s):
-            found = await scrape(access.target(endpoint), access.tls, "/proxy/health")
+        status = await _get(access, endpoint, "/proxy/health", access.timeout_s)
     except ValueError:
         return False  # a member with --listen-client-http-urls speaks only gRPC here
-    return found.status in (HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE)
+    return status in (HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE)

@@ -6,10 +6,13 @@ import subprocess
 import threading
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from quorate.client import BlockingClient, TlsOptions
+from quorate.console import browse
 from quorate.console.fallback import Fallback
 from quorate.ops.probe.access import Access
 from tests.e2e.console.browser import Browser
@@ -43,7 +46,13 @@ def check_pages_without_the_first_member(browser: Browser, made: Cluster, served
     shows(browser, "1 member down: m1", where=BANNER)
     shows(browser, "quorate doctor --explain members-down")
     assert "No problems found" not in browser.run("[...verdicts]")
-    pages = {"keys?key=/k": "before", "space": "in 1 key", "leases": "No leases", "users": "No users", "live": "Waiting for"}
+    pages = {
+        "keys?key=/k": "before",
+        "space": "in 1 key",
+        "leases": "No leases",
+        "users": "No users",
+        "live": "Waiting for",
+    }
     if made.members[1].kind == "quorate":
         pages = {"clients": "open connection", "audit": "The audit log is off", **pages}
     for fragment, text in pages.items():
@@ -82,10 +91,17 @@ def test_pages_go_on_with_client_certificates(browser: Browser, tmp_path: Path) 
 @pytest.mark.process
 @pytest.mark.tier("ci")
 def test_without_quorum_values_are_marked_as_stale_until_it_returns(browser: Browser) -> None:
-    with cluster(["quorate"] * 3) as made, console(made.members[0].endpoint) as served:
+    with (
+        cluster(["quorate"] * 3, ["--bcrypt-cost=4"]) as made,
+        console(made.members[0].endpoint, "--user=root:word") as served,
+    ):
         with BlockingClient(made.members[0].endpoint, timeout_s=30) as client:
             client.put("/app/k", "one", lease=client.lease_grant(600).ID)
             client.put("/app/k", "two", lease=client.lease_grant(600).ID)
+            client.user_add("root", "word")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
+        until(lambda: served.get("value?key=/app/k")["sure"])  # a login needs quorum
         for member in made.members[1:]:
             member.kill()
         open_session(browser, served)
@@ -196,3 +212,23 @@ def test_value_from_a_lagging_member_is_current_if_it_is_not_marked() -> None:
                     threading.Timer(0.3, follower.process.send_signal, [signal.SIGCONT]).start()
                 found = served.get("value?key=/k")
                 assert found.get("text") == f"{number}\n" or not found["sure"]
+
+
+def test_tunnel_that_closes_each_connection_counts_as_stopped() -> None:
+    async def work() -> list[str] | None:
+        async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as tunnel:
+            given = f"127.0.0.1:{tunnel.sockets[0].getsockname()[1]}"
+            fallback, access = Fallback(), Access([given])
+            assert await fallback.choose(access, {given: 7, "other:1": 7}) is None
+            return await fallback.choose(access, {"other:1": 7})
+
+    assert asyncio.run(work()) == ["other:1"]
+
+
+@pytest.mark.parametrize(("delay_s", "confirmed"), [(0.0, False), (0.9, True)])
+def test_slow_network_is_not_taken_for_lost_quorum(
+    monkeypatch: pytest.MonkeyPatch, delay_s: float, confirmed: bool
+) -> None:
+    monkeypatch.setattr(browse, "from_quorum", AsyncMock(return_value=(None, False)))
+    monkeypatch.setattr(browse, "time", SimpleNamespace(monotonic=iter([0, delay_s]).__next__))
+    assert asyncio.run(browse.has_quorum(AsyncMock())) is confirmed

@@ -44,7 +44,7 @@ export function valueField(text) {
 	// The browser undoes several inputs at once, so look for the nearest state that fits its text.
 	const travel = (step) => {
 		const [length, lines] = [field.value.length, endsOf(field.value).length];
-		let at = present + step;
+		let at = document.queryCommandEnabled("undo") ? present + step : 0;
 		while (states[at] && (states[at].length !== length || states[at].ends.length !== lines)) at += step;
 		if (!states[at]) return update();
 		[present, ends, shown] = [at, states[at].ends, field.value];
