@@ -401,8 +401,8 @@ def test_feed_id_of_another_prefix_is_not_reused(served: Console, client: Blocki
 
 
 def test_live_feed_resends_changes_after_a_rendering_error(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(event: Event, _: bool) -> dict[str, Any]:
-        raise MemoryError(event.kv.key)
+    def fail(*_: object, **__: object) -> dict[str, Any]:
+        raise MemoryError
 
     async def work() -> list[str]:
         feeds = Feeds()

@@ -8,7 +8,6 @@ import {
 	h,
 	parent,
 	plural,
-	post,
 	readable,
 	request,
 	sentence,
@@ -148,18 +147,8 @@ addEventListener("sampled", ({ detail }) => showOutage(detail));
 
 // -- Sign-in
 
-const signIn = async (reason) => (await import("./signin.js")).signIn(session.user, reason, announceUser);
-
-async function signOut() {
-	await post("sign-in", { user: "", password: "" });
-	await announceUser();
-}
-
-// The other tabs follow, also if the user is the same.
-function announceUser() {
-	localStorage.signedIn = Date.now();
-	return switchUser();
-}
+const signIn = async (reason) => (await import("./signin.js")).signIn(session.user, reason, switchUser);
+const signOut = async () => (await import("./signin.js")).signOut(switchUser);
 
 const account = () => [
 	h("button.user.link", { click: () => signIn() }, session.user || "Sign in"),

@@ -1,6 +1,8 @@
 // Parts that the History tab and the dialogs of deletions share.
 
-import { h } from "./dom.js";
+import { h, stylesheet } from "./dom.js";
+
+await stylesheet("review.css");
 
 export const when = (time) =>
 	new Date(time * 1000).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });

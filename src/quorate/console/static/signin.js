@@ -1,8 +1,15 @@
-// The dialog that signs in to the cluster.
+// The dialog that signs in to the cluster, and signing out.
 
 import { dialog, h, post, sentence } from "./dom.js";
 
 let box;
+
+async function become(user, password) {
+	await post("sign-in", { user, password });
+	localStorage.signedIn = Date.now(); // the other tabs follow, also if the user is the same
+}
+
+export const signOut = (done) => become("", "").then(done);
 
 export function signIn(user, reason, done) {
 	if (box?.open) return;
@@ -12,7 +19,7 @@ export function signIn(user, reason, done) {
 	const enter = async (event) => {
 		event.preventDefault();
 		try {
-			await post("sign-in", { user: name.value, password: password.value });
+			await become(name.value, password.value);
 			box.close();
 			done();
 		} catch (error) {
