@@ -25,7 +25,6 @@ from quorate.console.app import make_app
 from quorate.console.live import Feeds
 from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
-from quorate.proto.kv_pb2 import Event
 from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, running
