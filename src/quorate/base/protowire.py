@@ -26,7 +26,8 @@ _MASK64: Final = 0xFFFFFFFFFFFFFFFF
 CONTINUED: Final = [bytes((bits | 0x80,)) for bits in range(0x80)]
 """The byte for each 7-bit group of a varint, with the continuation bit set."""
 
-_LAST: Final = [bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(0x800)]
+_SINGLE: Final = [bytes((n,)) for n in range(0x80)]
+_LAST: Final = _SINGLE + [low + high for high in _SINGLE[1:0x10] for low in CONTINUED]
 
 _HEADS: Final[dict[int, list[bytes]]] = {}
 """The tag plus each length below 0x800, by field number. This saves time, because `join` has a cost per part."""

@@ -1,7 +1,7 @@
 """Help in cobra's layout (spf13/cobra: UsageTemplate; spf13/pflag: FlagUsages), and etcdctl's variant of it."""
 
-from textwrap import indent
 lazy from collections.abc import Sequence
+lazy from textwrap import indent
 
 from quorate.base.gotext import quote
 from quorate.cli.framework.command import Command, flags_of

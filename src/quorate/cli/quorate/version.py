@@ -1,7 +1,7 @@
 """`quorate version`."""
 
-import json
 import platform
+lazy import json
 
 from quorate.cli.framework.program import Context
 from quorate.version import ETCD_VERSION, VERSION
