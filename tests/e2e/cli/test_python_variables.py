@@ -25,7 +25,8 @@ def test_command_names_the_variable_if_its_first_import_fails(name: str, tmp_pat
         code = "from {0} import {1}; {1}()".format(*SCRIPTS[name].split(":"))
     else:
         code = (ROOT / "packaging" / name).read_text()
-    status, _, stderr = run(sys.executable, "-S", "-c", code, "--help", env=path_with_broken("types", tmp_path))
+    word = "version" if name == "etcdctl" else "--help"  # etcdctl's help imports no module that could be replaced
+    status, _, stderr = run(sys.executable, "-S", "-c", code, word, env=path_with_broken("types", tmp_path))
     assert status == 1
     assert f"PYTHONPATH={tmp_path}" in stderr.splitlines()[-1]
 

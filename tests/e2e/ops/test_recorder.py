@@ -89,12 +89,12 @@ def test_member_is_shown_as_loading_until_its_first_request_times_out(monkeypatc
         health = Health(Access(["a:1"]))
         try:
             autopilot = asyncio.create_task(health.autopilot())
-            metrics, outage = await health.member_metrics(), await health.outage()
+            metrics, outage = await health.member_metrics(), (await health.outage())["outage"]
             assert (metrics["loading"], metrics["members"][0]["down"]) == (True, False)
             assert (outage["down"], outage["silent"], autopilot.done()) == ([], False, False)
             monkeypatch.setattr(sampler, "FIRST_SILENT_S", 0)
             assert (await autopilot)["state"] == "unknown"
-            metrics, outage = await health.member_metrics(), await health.outage()
+            metrics, outage = await health.member_metrics(), (await health.outage())["outage"]
             assert (metrics["loading"], metrics["members"][0]["down"], outage["silent"]) == (False, True, True)
         finally:
             await health.close()
