@@ -82,6 +82,7 @@ def test_history_shows_changes_that_formatting_hides(page: Browser, client: Bloc
     navigate(page, "#/keys?key=/ends&past=1")
     shows(page, r"+a\r", "No newline at end of file", '+{"a": 1}')
     assert page.run(TEXT).count("Rewritten with the same value") == 1
+    assert page.run("document.querySelector('.diff hr').checkVisibility()") is False  # no rule above the first hunk
 
 
 @pytest.mark.tier("release")
