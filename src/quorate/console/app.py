@@ -31,11 +31,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 async def session(request: Request) -> Response:
     """Return the session's user and endpoints, and whether writes are allowed."""
     state, own = request.app.state, request.state.session
-    payload = {
-        "write": state.write,
-        "command": state.command,
-        "endpoints": list(own.access.given or own.access.endpoints),
-    }
+    payload = {"write": state.write, "command": state.command, "endpoints": list(own.access.given_endpoints())}
     user = await users.name(own.client, own.access)
     return JSONResponse({**payload, "user": user, "signed_in": state.sessions.has_signed_in(own)})
 

@@ -83,6 +83,11 @@ def _exact(text: str) -> Any:
     return json.loads(text, parse_int=str, parse_float=str, parse_constant=str, object_pairs_hook=tuple)
 
 
+def _is_veiled(key: bytes, data: bytes, found: Rendered) -> bool:
+    """Return whether a value that was rendered without `reveal` has a masked part."""
+    return found.text != render_value(key, data, reveal=True).text
+
+
 def shown(pair: KeyValue, reveal: bool, whole: bool) -> dict[str, Any]:
     """Render a value for JSON. Secrets are masked unless `reveal` is set; long text is cut unless `whole` is set."""
     found = render_value(pair.key, pair.value, reveal)
@@ -91,7 +96,7 @@ def shown(pair: KeyValue, reveal: bool, whole: bool) -> dict[str, Any]:
         "text": found.text if whole else found.text[:SHOWN_CHARACTERS],
         "cut": not whole and len(found.text) > SHOWN_CHARACTERS,
         "note": found.note,
-        "veiled": not reveal and found.text != render_value(pair.key, pair.value, reveal=True).text,
+        "veiled": not reveal and _is_veiled(pair.key, pair.value, found),
         "editable": is_text(pair.value),
     }
 
@@ -137,7 +142,7 @@ def compare(key: bytes, old: bytes, new: bytes, reveal: bool, limit: int) -> dic
     """Return the `diff` of two stored values for JSON, and whether it is `veiled`. Only equal values have no diff."""
     found = [render_value(key, each, reveal) for each in (old, new)]
     texts = [each.text for each in found]
-    veiled = not reveal and texts != [render_value(key, each, reveal=True).text for each in (old, new)]
+    veiled = not reveal and (_is_veiled(key, old, found[0]) or _is_veiled(key, new, found[1]))
     if old != new and texts[0] == texts[1]:
         if veiled or (not reveal and found[0].form == YAML):  # YAML leaves out fields, which are not searched
             return {"diff": [HIDDEN_CHANGE], "veiled": True}

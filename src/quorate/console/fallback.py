@@ -25,7 +25,7 @@ class Fallback:
 
     async def choose(self, access: Access, sampled: Mapping[str, int]) -> list[str] | None:
         """Return the members to use, or None if the user's endpoints respond. `sampled` is `Recorder.clusters`."""
-        given = access.given or access.endpoints
+        given = access.given_endpoints()
         direct = next((each for each in given if sampled.get(each)), None)
         if direct is not None and sampled[direct] != self._cluster:
             self.members, self._cluster = [], 0
