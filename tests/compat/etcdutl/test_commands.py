@@ -76,7 +76,7 @@ RESTORES = {
 @pytest.mark.parametrize("flags", RESTORES.values(), ids=list(RESTORES))
 def test_snapshot_restore_matches_upstream(pair: Pair, flags: list[str]) -> None:
     pair.snapshot()
-    pair.compare("snapshot", "restore", "snap.db", "--data-dir=d", *flags, code=0)
+    pair.compare("snapshot", "restore", "snap.db", "--data-dir=d", "--bump-revision=0", *flags, code=0)
     actual = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
     assert actual[0] == actual[1]
     for folder in pair.folders.values():

@@ -134,7 +134,7 @@ def test_restore_compares_equivalent_peer_urls_as_upstream_does(
 ) -> None:
     pair.snapshot()
     flags = [f"--initial-advertise-peer-urls=http://{advertised}", f"--initial-cluster=default=http://{listed}"]
-    found = pair.run("snapshot", "restore", "snap.db", *flags)
+    found = pair.run("snapshot", "restore", "snap.db", "--bump-revision=0", *flags)
     assert [(each.code, each.errors) for each in found] == [(code, found[1].errors)] * 2
     members = [[fields for _, message, fields in each.log if message == "added member"] for each in found]
     assert members[0] == members[1]

@@ -69,7 +69,7 @@ COMBINATIONS = [kinds for kinds in itertools.product(("quorate", "3.7"), repeat=
 def test_snapshot_restores_across_quorate_and_upstream(member: Member, saved_by: str, by: str, starts: str) -> None:
     path, before = saved(saved_by)
     member.kind = starts
-    restore(path, member, by=by)
+    restore(path, member, "--bump-revision=0", by=by)
     member.start()
     with Client(member) as client:
         assert_same_data(client.view(), before)
@@ -83,7 +83,7 @@ def test_snapshot_restores_into_three_member_cluster(kinds: list[str]) -> None:
     restored = Cluster(kinds)
     try:
         for member in restored.members:
-            restore(path, member, initial_cluster=restored.initial_cluster())
+            restore(path, member, "--bump-revision=0", initial_cluster=restored.initial_cluster())
         restored.start()
         restored.leader()
         assert restored.agree() == before.revision

@@ -86,7 +86,7 @@ def test_quorate_restores_3_4_snapshot(member: Member, tmp_path: Path) -> None:
     member.kind, member.data_dir = "quorate", str(tmp_path / "restored")
     peer = f"http://127.0.0.1:{member.peer_port}"
     words = [f"--data-dir={member.data_dir}", "--name=m1", f"--initial-cluster=m1={peer}"]
-    words.append(f"--initial-advertise-peer-urls={peer}")
+    words += [f"--initial-advertise-peer-urls={peer}", "--bump-revision=0"]
     command = [sys.executable, "-m", "quorate.cli.etcdutl.main", "snapshot", "restore", str(saved), *words]
     subprocess.run(command, check=True, capture_output=True, env={"PYTHONPATH": str(ROOT / "src")})
     member.start()

@@ -61,6 +61,13 @@ def test_database_with_large_pages_moves_between_upstream_and_quorate(page_size:
             client.defragment()
             client.snapshot(snapshot)
         switch_to("3.7")
-        done = run(*QUORATE_ETCDUTL, "snapshot", "restore", str(snapshot), f"--data-dir={tmp_path}/restored")
+        done = run(
+            *QUORATE_ETCDUTL,
+            "snapshot",
+            "restore",
+            str(snapshot),
+            f"--data-dir={tmp_path}/restored",
+            "--bump-revision=0",
+        )
         assert done.returncode == 0, done.stderr
         switch_to("3.7", "restored")

@@ -46,7 +46,12 @@ def test_data_directory_of_earlier_release_opens_with_same_content(recorded: Pat
 @pytest.mark.tier("ci")
 def test_snapshot_of_earlier_release_restores_with_same_content(recorded: Path) -> None:
     restored = run(
-        *QUORATE_ETCDUTL, "snapshot", "restore", str(recorded / "snapshot.db"), f"--data-dir={recorded}/restored"
+        *QUORATE_ETCDUTL,
+        "snapshot",
+        "restore",
+        str(recorded / "snapshot.db"),
+        f"--data-dir={recorded}/restored",
+        "--bump-revision=0",
     )
     assert restored.returncode == 0, restored.stderr
     assert_opens(recorded / "restored", recorded)

@@ -13,7 +13,7 @@ import pytest
 
 from quorate.client import BlockingClient, CompactedError
 from quorate.ops.backup.catalog import load_histories
-from quorate.ops.backup.restore import BUMP
+from quorate.ops.offline.restore import BUMP
 from tests.e2e.backup.harness import (
     backing_up,
     content_of_cluster,

@@ -1,4 +1,4 @@
-"""`quorate restore FILE`, with the files that other tools leave behind."""
+"""`quorate restore FILE` and `snapshot restore`, with the files that other tools leave behind."""
 
 import gzip
 import io
@@ -10,10 +10,16 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
+from quorate.interfaces import NullLog
+from quorate.ops.offline.restore import BUMP
+from quorate.ops.offline.status import snapshot_status
+from quorate.runtime.disk import OsDisk
 from tests.e2e.backup.harness import content_of_file, fails, succeeds
-from tests.support.oracle import running
+from tests.support.oracle import QUORATE, run, running
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
+
+ETCD_MEMBER_ID = b"8e9e05c52164694d"  # with the default flags
 
 
 @pytest.fixture(scope="module")
@@ -77,3 +83,19 @@ def test_restore_describes_the_file_and_wrong_sources_are_explained(database: by
     assert "larger --bump-revision" in text
     assert "holds a member's data" in fails("restore", data, f"--data-dir={data}2")
     assert "is a file" in fails("history", "key", f"--from={file}")
+
+
+def test_snapshot_restore_equals_quorate_restore_unless_the_bump_is_given(database: bytes, tmp_path: Path) -> None:
+    def restored(name: str, content: bytes, *command: str) -> bytes:
+        (tmp_path / name).write_bytes(content)
+        run(*command, f"{tmp_path}/{name}", f"--data-dir={tmp_path}/{name}.d", "--skip-hash-check").check_returncode()
+        return (tmp_path / f"{name}.d/member/snap/db").read_bytes()
+
+    etcdutl, etcdctl = ([*QUORATE, tool, "snapshot", "restore"] for tool in ("utl", "ctl"))
+    expected = restored("quorate", database, *QUORATE, "restore")
+    assert restored("etcdutl", database, *etcdutl) == restored("etcdctl", database, *etcdctl) == expected
+    assert snapshot_status(OsDisk(), f"{tmp_path}/etcdutl.d/member/snap/db", NullLog()).revision == BUMP + 2
+    assert ETCD_MEMBER_ID not in expected
+    for name, command in (("utl", etcdutl), ("ctl", etcdctl)):
+        assert ETCD_MEMBER_ID in restored(name, database, *command, "--bump-revision=0")
+        assert snapshot_status(OsDisk(), f"{tmp_path}/{name}.d/member/snap/db", NullLog()).revision == 2

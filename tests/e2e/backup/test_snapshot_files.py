@@ -88,7 +88,7 @@ def test_undo_needs_a_flag_for_a_snapshot_from_before_a_restore_and_never_reads_
             member.name = name
             shutil.rmtree(member.data_dir)
             assert not run(
-                *QUORATE_ETCDUTL, "snapshot", "restore", str(older), *member_flags(member), *flags
+                *QUORATE_ETCDUTL, "snapshot", "restore", str(older), "--bump-revision=0", *member_flags(member), *flags
             ).returncode
             with BlockingClient(member.start().endpoint, timeout_s=30) as client:
                 assert error in fails(*command)

@@ -21,7 +21,7 @@ def restore(member: Member, backup: Path, token: str) -> None:
     etcdutl = QUORATE_ETCDUTL if member.kind == "quorate" else [upstream_binary("etcdutl")]
     flags = [f"--data-dir={member.data_dir}", f"--name={member.name}", f"--initial-cluster-token={token}"]
     flags += [f"--initial-cluster={member.name}={member.peer_url}", f"--initial-advertise-peer-urls={member.peer_url}"]
-    run(*etcdutl, "snapshot", "restore", str(backup), *flags).check_returncode()
+    run(*etcdutl, "snapshot", "restore", str(backup), "--bump-revision=0", *flags).check_returncode()
     member.start()
 
 

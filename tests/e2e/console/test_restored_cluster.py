@@ -19,7 +19,7 @@ def restore(member: Member, backup: Path) -> None:
     member.stop()
     shutil.rmtree(member.data_dir)
     name, url = member.name, member.peer_url
-    flags = [f"--data-dir={member.data_dir}", f"--name={name}", f"--initial-cluster={name}={url}"]
+    flags = [f"--data-dir={member.data_dir}", f"--name={name}", f"--initial-cluster={name}={url}", "--bump-revision=0"]
     done = run(*QUORATE_ETCDUTL, "snapshot", "restore", str(backup), *flags, f"--initial-advertise-peer-urls={url}")
     assert done.returncode == 0, done.stderr
     member.start()

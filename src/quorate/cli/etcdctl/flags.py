@@ -100,7 +100,14 @@ MIRROR_FLAGS = [
 def restore_flags(target: str) -> list[Flag]:
     """Return the flags of `snapshot restore`. `target` is the name of the output directory in help."""
     return [
-        number("bump-revision", "How much to increase the latest revision after restore", 0, UINT),
+        number(
+            "bump-revision",
+            "How much to increase the latest revision after restore. Without this flag, it is increased by 1000000000 "
+            "and marked compacted, and the cluster ID depends on the file. With any value, even 0, revisions and IDs "
+            "are etcd's",
+            0,
+            UINT,
+        ),
         text("data-dir", f"Path to the {target} directory"),
         text(
             "initial-advertise-peer-urls",

@@ -30,5 +30,5 @@ def _run(function: Callable[[Offline], None], context: Context, notice: str) -> 
     sys.stderr.write(notice + "\n\n")
     sys.stderr.flush()
     offline = Offline(context.path)
-    offline.values, offline.args = context.values, context.args
+    offline.values, offline.changed, offline.args = context.values, context.changed, context.args
     with_errors_explained(function, offline)

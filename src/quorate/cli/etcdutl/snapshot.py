@@ -10,7 +10,7 @@ from quorate.cli.framework.terminal import Bar
 lazy from quorate.base.dns import LookupFailedError, Names
 lazy from quorate.ops.offline.files import require_file
 lazy from quorate.ops.offline.hashkv import hash_kv
-lazy from quorate.ops.offline.restore import RestoreOptions
+lazy from quorate.ops.offline.restore import BUMP, CALLER, RestoreOptions, for_file, repeat_advice
 lazy from quorate.ops.offline.restore import restore as restore_snapshot
 lazy from quorate.ops.offline.status import snapshot_status
 lazy from quorate.server.boot.url_compare import ResolveError
@@ -44,7 +44,17 @@ def restore(context: Context) -> None:
         memory_map_size=context.number("initial-memory-map-size"),
         resolve=resolve_host,
     )
-    restore_snapshot(context.snapshot_disk, options, context.log)
+    if "bump-revision" in context.changed:  # etcd's revisions and IDs, also with 0
+        restore_snapshot(context.snapshot_disk, options, context.log)
+        return
+    cluster = restore_snapshot(context.snapshot_disk, for_file(options), context.log)
+    text = (
+        f"The revision was raised by {BUMP}, and older revisions are compacted. Restore every member from this file "
+        f"with Quorate, so that all get the cluster ID {cluster.cluster_id:x}. For etcd's revisions and IDs, pass "
+        "--bump-revision=0."
+    )
+    context.log.info(CALLER, text)
+    context.log.info(CALLER, repeat_advice(f"--bump-revision={2 * BUMP} --mark-compacted"))
 
 
 def resolve_host(host_port: str) -> list[str]:

@@ -19,13 +19,12 @@ from quorate.interfaces import NullLog
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
-from quorate.ops.backup.restore import BUMP, Restored, restore_file, restore_member, restore_member_from_file
+from quorate.ops.backup.restore import Restored, restore_file, restore_member
 from quorate.ops.backup.store import atomic_file
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.offline.files import BackupError, leaves, reading
 from quorate.ops.offline.records import RecordCheck
-from quorate.ops.offline.restore import RestoreOptions
-from quorate.ops.offline.status import digest_of
+from quorate.ops.offline.restore import BUMP, RestoreOptions, for_file, repeat_advice, restore
 from quorate.runtime.disk import OsDisk
 from quorate.storage.schema import KEY
 
@@ -97,22 +96,14 @@ def _from_snapshot_file(context: Context, path: str, target: Target, wants_json:
         disk, options = SnapshotDisk(path, 0), _options(context, path)
         with closing(disk.open(path, read_only=True)) as file:
             size = file.size()
-            _check_size(path, size, options.skip_hash_check)
-            if options.skip_hash_check:
-                digest = digest_of(file, size - DIGEST_BYTES if has_digest(size) else size)
-                if digest != file.read_at(DIGEST_BYTES, size - DIGEST_BYTES):
-                    # The end of this file does not identify its state, and the cluster ID must.
-                    options.initial_cluster_token += f"-{digest.hex()}"
-        cluster_id = restore_member_from_file(disk, options, bump)
+        _check_size(path, size, options.skip_hash_check)
+        cluster_id = restore(disk, for_file(options, bump), NullLog()).cluster_id
         revision, keys = _content(disk, path)
     if not has_digest(size):
         warn("a copied database lacks any writes that were only in the WAL; restore all members from this one copy")
     data_dir = context.text("data-dir")
     fields = {"data_dir": data_dir, "bump_revision": bump, "cluster_id": f"{cluster_id:x}"}
-    advice = (
-        "If a cluster has already run from a restore of this file, its revisions would repeat. In that case restore "
-        f"all members with a larger --bump-revision than before, such as {bump + BUMP}."
-    )
+    advice = repeat_advice(str(bump + BUMP))
     fields |= {"revision": revision, "keys": keys, "warnings": [advice]}
     text = (
         f"Restored revision {revision}: {plural(keys, 'key')}.\n"

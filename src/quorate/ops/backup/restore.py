@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from itertools import compress, islice
 from typing import IO, Final
 
-from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
@@ -23,9 +22,9 @@ from quorate.ops.backup.replay import State, state_at
 from quorate.ops.backup.succession import origin_text
 from quorate.ops.backup.target import Point, Target, locate
 from quorate.ops.offline import restore as offline
+from quorate.ops.offline.restore import BUMP, for_state
 from quorate.storage import schema
 
-BUMP: Final = 1_000_000_000
 UNKNOWN_TTL_S: Final = 60
 LOOKAHEAD_SEGMENTS: Final = 30
 
@@ -81,7 +80,7 @@ def restore_member(
         if bump is None:
             bump = _safe_bump(disk, options, restored, histories)
         options = replace(
-            _for_state(options, restored.digest, bump),
+            for_state(options, restored.digest, bump),
             path=f"/dev/fd/{file.fileno()}",
             origin=origin,
             progress=lambda done, total: archive.progress("Creating the data directory", done, total),
@@ -95,22 +94,6 @@ def restore_member(
     return replace(restored, bump=bump, cluster_id=cluster_id)
 
 
-def restore_member_from_file(disk: Disk, options: offline.RestoreOptions, bump: int) -> int:
-    """Like `restore_member`, for the snapshot file `options.path`. Return the cluster ID."""
-    file = disk.open(options.path, read_only=True)
-    try:
-        options = _for_state(options, file.read_at(DIGEST_BYTES, max(file.size() - DIGEST_BYTES, 0)), bump)
-    finally:
-        file.close()
-    return offline.restore(disk, options, NullLog()).cluster_id
-
-
-def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> offline.RestoreOptions:
-    """Add the state to the token. The cluster ID derives from it, so members with other states reject each other."""
-    token = f"{options.initial_cluster_token}-{digest.hex()}-{bump}"
-    return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
-
-
 def _safe_bump(
     disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[ArchiveHistory]
 ) -> int:
@@ -120,7 +103,7 @@ def _safe_bump(
     """
     bump = BUMP
     while True:
-        cluster_id = offline.check_options(disk, _for_state(options, restored.digest, bump)).cluster_id
+        cluster_id = offline.check_options(disk, for_state(options, restored.digest, bump)).cluster_id
         others = [h.revision for h in histories if history_cluster(h.name) != cluster_id or not is_written(h)]
         if restored.revision + bump >= max(others, default=0) + BUMP // 2:
             return bump

@@ -5,15 +5,16 @@
     <data-dir>/member/wal/<0>-<0>.wal        the IDs, the n entries that add the members, and a snapshot record at n
 
 The member and the cluster get new IDs, derived from the peer URLs and the token, so that a restored member does not
-talk to the old cluster. The directory is built under a temporary name and renamed once it is durable, so a member
-cannot start from an interrupted restore. Source: etcd's etcdutl/snapshot/v3_snapshot.go.
+talk to the old cluster. Unlike in etcd, the token can include the restored state: see `for_file`. The directory is
+built under a temporary name and renamed once it is durable, so a member cannot start from an interrupted restore.
+Source: etcd's etcdutl/snapshot/v3_snapshot.go.
 """
 
 import hashlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.gotext import format_list
@@ -40,7 +41,8 @@ from quorate.storage.snapfile import save as save_snap
 from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
 
-_CALLER: Final = "snapshot/v3_snapshot.go"
+BUMP: Final = 1_000_000_000
+CALLER: Final = "snapshot/v3_snapshot.go"
 _REVISION_MAX: Final = (1 << 63) - 1
 _TERM: Final = 1
 
@@ -65,6 +67,9 @@ class RestoreOptions:
     skip_hash_check: bool = False
     bump_revision: int = 0
     mark_compacted: bool = False
+    ids_from_file: bool = False
+    """Whether the IDs also derive from the file's SHA-256 and the bump."""
+
     progress: Callable[[int, int], None] | None = None
     """Called with the bytes copied so far and the total."""
 
@@ -82,8 +87,27 @@ class RestoreOptions:
         return Paths(self.data_dir or f"{self.name}.etcd", self.wal_dir)
 
 
+def for_file(options: RestoreOptions, bump: int = BUMP) -> RestoreOptions:
+    """Return options with which watchers notice the restore, and members from different files reject each other."""
+    return replace(options, bump_revision=bump, mark_compacted=bump > 0, ids_from_file=True)
+
+
+def for_state(options: RestoreOptions, digest: bytes, bump: int) -> RestoreOptions:
+    """Like `for_file`, if `digest` identifies the state. It becomes part of the token, from which the IDs derive."""
+    token = f"{options.initial_cluster_token}-{digest.hex()}-{bump}"
+    return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
+
+
+def repeat_advice(flags: str) -> str:
+    """Return the warning about a second restore of one file. All members must get the same bump, so it is fixed."""
+    return (
+        "If a cluster has already run from a restore of this file, its revisions would repeat. In that case restore "
+        f"all members with a larger --bump-revision than before, such as {flags}."
+    )
+
+
 def check_options(disk: Disk, options: RestoreOptions, log: Log | None = None) -> Cluster:
-    """Return the cluster that a restore would create. Raises BackupError if a flag or a directory is not usable."""
+    """Return the cluster that the flags describe. Raises BackupError if a flag or a directory is not usable."""
     if bool(options.bump_revision) != options.mark_compacted:
         raise BackupError("--mark-compacted required if --revision-bump > 0")
     cluster = _cluster_of(options, log or NullLog())
@@ -110,13 +134,13 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> Cluster:
         "snap-dir": paths.snap,
         "initial-memory-map-size": options.memory_map_size,
     }
-    log.info(_CALLER, "restoring snapshot", **shown)
+    log.info(CALLER, "restoring snapshot", **shown)
     # Normalize the path like the others: `x/../y` is valid even if x does not exist.
     root = join(paths.data_dir, ".")
     made = not disk.exists(root)
     building = Paths(root, options.wal_dir, RESTORING)
     try:
-        _build(disk, options, cluster, building, log)
+        cluster = _build(disk, options, cluster, building, log)
         disk.rename(building.member, paths.member)
         disk.sync_dir(root)
         with suppress(PermissionError):
@@ -130,7 +154,7 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> Cluster:
         elif options.wal_dir:
             disk.remove_tree(paths.wal)
         raise
-    log.info(_CALLER, "restored snapshot", **shown)
+    log.info(CALLER, "restored snapshot", **shown)
     return cluster
 
 
@@ -153,12 +177,15 @@ def _is_empty(disk: Disk, path: str) -> bool:
         return False
 
 
-def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, log: Log) -> None:
+def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, log: Log) -> Cluster:
     size, digest = _size_and_digest(disk, options)
     disk.make_dirs(paths.snap)
     found = _copy(disk, options.path, paths.db, size, options.progress)
     if not options.skip_hash_check and found != digest:
         raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}")
+    if options.ids_from_file:
+        token = for_state(options, found, options.bump_revision).initial_cluster_token
+        cluster = Cluster.from_initial(log, parse_initial_cluster(options.initial_cluster), token)
     last, states = _check(disk, paths.db, options.skip_hash_check, log)
     if options.bump_revision > _REVISION_MAX - last:
         raise BackupError(
@@ -184,6 +211,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
             file.write_at(f"{options.origin}\n".encode(), 0)
             file.sync()
     disk.sync_dir(paths.member)
+    return cluster
 
 
 def _size_and_digest(disk: Disk, options: RestoreOptions) -> tuple[int, bytes]:
@@ -270,10 +298,10 @@ def bump_revision(tx: WriteTx, last: int, amount: int, log: Log) -> None:
         "bump-amount": amount,
         "new-latest-revision": last + amount,
     }
-    log.info(_CALLER, "bumping latest revision", **fields)
+    log.info(CALLER, "bumping latest revision", **fields)
     revision = revision_key(last + amount, 0)
     tx.create_bucket(schema.KEY).put(revision, b"")
-    log.info(_CALLER, "marking revision compacted", revision=last + amount)
+    log.info(CALLER, "marking revision compacted", revision=last + amount)
     tx.create_bucket(schema.META).put(schema.SCHEDULED_COMPACT_REV, revision)
 
 
