@@ -7,11 +7,11 @@ from quorate.auto_membership.calls import PATH
 from quorate.base.start_error import StartError
 from quorate.member.assembly import Assembly
 from quorate.member.host import Host
-from quorate.membership.member import hex_id, member_json
+from quorate.membership.member import hex_id
 from quorate.peer.exchange import Dialer
 from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
-from quorate.peer.versions import Identity
+from quorate.peer.versions import CLUSTER_ID, Identity
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.core import Server
@@ -25,7 +25,7 @@ from quorate.sim.tuning import draw_settings
 from quorate.sim.wires import Port, WireTransport
 from quorate.sim.world import World
 from quorate.storage.wal import WalOptions
-from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
+from quorate.wire.web import Field, FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
 
 class SimBootstrap(Bootstrap):
@@ -38,31 +38,45 @@ class SimBootstrap(Bootstrap):
         return WalOptions(clock, False, self.segment_bytes)
 
 
+class _RecordedReply(HttpReply):
+    def __init__(self) -> None:
+        super().__init__()
+        self.answer = Answer(0, {}, b"")
+
+    def start(self, status: int, headers: list[Field]) -> None:
+        self.started = True
+        self.answer = Answer(status, {name.decode().lower(): value.decode() for name, value in headers}, b"")
+
+    def write(self, chunk: bytes) -> None:
+        self.answer.body += chunk
+
+    def end(self) -> None:
+        self.ended = True
+
+
 class RemoteMembers(PeerProbe):
-    """Serves the probes that a starting member sends to the other members."""
+    """Passes the probes of a starting member to the handlers of its peers. Only an immediate response counts."""
 
     def __init__(self, world: World, node: Node) -> None:
         self._world = world
         self._node = node
 
     def get(
-        self, urls: list[str], path: str, _limit_ns: int, _headers: dict[str, str] | None = None, _body: bytes = b""
+        self, urls: list[str], path: str, _limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[Answer | None]:
-        """Respond to /members and /version for reachable members only."""
-        return [self._answer(url, path) for url in urls]
+        """Return the responses of the members that are running and reachable."""
+        fields = [(name.lower().encode(), value.encode()) for name, value in (headers or {}).items()]
+        request = HttpRequest(b"GET", path.encode(), fields, f"{self._node.name}:1", b"1.1")
+        request.body = body
+        return [self._answer(url, request) for url in urls]
 
-    def _answer(self, url: str, path: str) -> Answer | None:
-        other = self._world.listener(url)
-        if other is None or other.server is None or not self._world.network.linked(self._node.name, other.name):
+    def _answer(self, url: str, request: HttpRequest) -> Answer | None:
+        other, reply = self._world.listener(url), _RecordedReply()
+        if other is None or other.peer_handler is None or other.loop.paused:
             return None
-        cluster = other.server.cluster
-        headers = {"x-etcd-cluster-id": hex_id(cluster.cluster_id)}
-        if path == "/members":
-            members = b",".join(member_json(member) for member in cluster.member_list())
-            return Answer(200, headers, b"[" + members + b"]\n")
-        if path == "/version":
-            return Answer(200, headers, b'{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}')
-        return None
+        if self._world.network.linked(self._node.name, other.name):
+            other.peer_handler.handle(request, reply)
+        return reply.answer if reply.ended else None
 
 
 class SimHost(Host):
@@ -95,8 +109,13 @@ class SimHost(Host):
 
     def peer_routes(self, presence: HttpHandler) -> HttpHandler:
         def route(request: HttpRequest, reply: HttpReply) -> None:
-            if request.path() == PATH.encode():
+            cluster, path = self.node.member()[0].cluster, request.path()
+            if path == PATH.encode():
                 presence.handle(request, reply)
+            elif path == b"/members":
+                reply.respond(200, [(CLUSTER_ID, hex_id(cluster.cluster_id).encode())], cluster.members_json())
+            elif path == b"/version":
+                reply.respond(200, [], b'{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}')
             else:
                 reply.respond(200 if b"probing" in request.target else 404, [], b"")
 
@@ -104,6 +123,7 @@ class SimHost(Host):
 
     def serve_peers(self, network: Network, handler: PeerHandler) -> None:
         network.flush_sockets, self.handler = self.port.flush, handler
+        self.node.peer_handler = handler
 
     def removed(self) -> None:
         self.node.removed()

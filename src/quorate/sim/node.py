@@ -19,6 +19,7 @@ from quorate.sim.disk import PowerCut, SimDisk
 from quorate.sim.environment import Environment, Violation
 from quorate.sim.tuning import draw_thresholds
 from quorate.wire.rpc import Router
+from quorate.wire.web import HttpHandler
 
 _STOP_NS: Final = 20 * SECOND  # a stop that takes longer has failed
 
@@ -103,6 +104,7 @@ class Node:
         self.assembly: Assembly | None = None
         self.components: ServerComponents | None = None
         self.server: Server | None = None
+        self.peer_handler: HttpHandler | None = None  # of a running server
         self.router = Router()
         self.lines = Lines(environment, name)
         self._environment = environment
@@ -244,6 +246,7 @@ class Node:
         self.disk.moved = False
         self.server = None
         self.components = None
+        self.peer_handler = None
         for break_off in list(self.calls.values()):
             break_off()
         self.calls.clear()

@@ -24,7 +24,7 @@ from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
 from quorate.sim.node import ChargedDisk, Node
 from quorate.sim.wires import Port
-from quorate.wire.web import HttpHandler
+from quorate.wire.web import HttpHandler, HttpRequest
 
 RAN_AS_ORIGINAL: Final = "copies that ran while their original was silent"
 
@@ -53,8 +53,8 @@ class _Port(Port):
 class _Probe(RemoteMembers):
     _world: Site
 
-    def _answer(self, url: str, path: str) -> Answer | None:
-        return super()._answer(url, path) if self._world.resolves(url) else None
+    def _answer(self, url: str, request: HttpRequest) -> Answer | None:
+        return super()._answer(url, request) if self._world.resolves(url) else None
 
 
 class _Host(SimHost):
