@@ -137,9 +137,10 @@ class Migration:
     def migrate(self, *members: Member) -> None:
         """Migrate members at the same time."""
         self.note(f"migrate {', '.join(each.name for each in members)}")
+        with_v2_keys = [each for each in members if ENABLE_V2 in each.flags and self._v2_keys(each)]
         for member in members:
             member.stop()
-        refused = [member for member in members if self._is_refused(member)]
+        refused = [member for member in members if self._is_refused(member, member in with_v2_keys)]
         if refused and self.removes_v2_keys:
             self._remove_v2_keys(members)
         before = {member: digest(member.data_dir) for member in members if self.cluster.version == "3.5"}
@@ -159,11 +160,15 @@ class Migration:
             member.flags = [*self._old_flags, *self.flags]
         self.check()
 
-    def _is_refused(self, member: Member) -> bool:
-        """Return whether `etcdutl check v2store` finds v2 keys in the snapshot. A start must then change nothing."""
+    def _v2_keys(self, member: Member) -> list[str]:
+        return self.cluster.old_etcdctl("--no-sync", f"--endpoints={member.url}", "ls", api=2).split()
+
+    def _is_refused(self, member: Member, has_v2_keys: bool) -> bool:
+        """Return whether etcd served v2 keys, or its snapshot still has some. A start must then change nothing."""
         checked = run(*QUORATE_ETCDUTL, "check", "v2store", f"--data-dir={member.data_dir}")
         has_run_quorate = '"quorate-version"' in member.log()
-        if not checked.returncode or "v2store" not in checked.stderr or has_run_quorate:
+        assert checked.returncode or not has_v2_keys or has_run_quorate, "`etcdutl check v2store` misses the keys"
+        if has_run_quorate or not (has_v2_keys or (checked.returncode and "v2store" in checked.stderr)):
             return False
         before, old = digest(member.data_dir), member.kind
         member.kind = "quorate"
@@ -184,7 +189,7 @@ class Migration:
                 member.start(wait=False)
             self.cluster.wait_healthy()
             words = ("--no-sync", f"--endpoints={stopped[0].url}")
-            for key in self.cluster.old_etcdctl(*words, "ls", api=2).split() if is_first else []:
+            for key in self._v2_keys(stopped[0]) if is_first else []:
                 self.cluster.old_etcdctl(*words, "rm", "--recursive", key, api=2)
             for member in stopped:
                 member.stop()

@@ -134,6 +134,17 @@ def test_converted_keys_survive_either_remedy_for_the_v2_keys(removes):
         assert ("ignoring v2 keys" in cluster.members[0].log()) != removes
 
 
+@pytest.mark.parametrize("removes", [False, True], ids=["flag", "removal"])
+def test_v2_keys_that_only_the_wal_has_are_refused_until_either_remedy(removes):
+    with closing(OldCluster("3.5", 3, [ENABLE_V2])) as cluster:
+        cluster.start().put_v2("/app/a")
+        steps = []
+        migration = Migration(cluster, [], steps.append)
+        migration.removes_v2_keys = removes
+        migration.finish()
+        assert sum("refuses its v2 keys" in each for each in steps) == (1 if removes else 3)
+
+
 def test_converted_keys_are_backed_up_and_restored(tmp_path):
     with converted() as cluster:
         (member,) = cluster.members

@@ -26,6 +26,10 @@ def drop_storage_version(tx: WriteTx) -> None:
     tx.create_bucket(schema.META).delete(schema.STORAGE_VERSION)
 
 
+def storage_version_3_6(tx: WriteTx) -> None:
+    tx.create_bucket(schema.META).put(schema.STORAGE_VERSION, b"3.6.0")
+
+
 def store_members(members: Iterable[Member], removed: Iterable[int] = ()) -> Callable[[WriteTx], None]:
     """Return the edit that replaces the database's membership."""
 

@@ -6,6 +6,7 @@ from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json, promote_json
 from quorate.membership.v2store import Membership, encode_v2store
+from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.recover.survivor import inspect
 from quorate.raft.codec import encode_conf_change
 from quorate.raft.types import (
@@ -19,15 +20,25 @@ from quorate.raft.types import (
     Entry,
     Message,
 )
+from quorate.server.boot.wal import read_wal
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.raft_log import conf_changes
 from quorate.storage import schema
+from quorate.storage.wal_record import WalSnapshot
 from tests.support.data_directories import DB, PEER, SEGMENT, database, restore_to, used
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node, log_of, new_disk
 from tests.unit.server.log_lines import Lines
 from tests.unit.server.member_changes import add_learner, change_members, raft_members
-from tests.unit.server.old_data import LEADER, drop_storage_version, edit_database, receive, store_members, warnings
+from tests.unit.server.old_data import (
+    LEADER,
+    drop_storage_version,
+    edit_database,
+    receive,
+    storage_version_3_6,
+    store_members,
+    warnings,
+)
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -107,10 +118,10 @@ def test_restored_database_without_storage_version_needs_no_correction():
 
 
 @SNAPSHOT_COUNTS
-def test_database_with_storage_version_loses_only_the_members_that_raft_does_not_know(snapshot_count):
+def test_database_of_3_6_loses_only_the_members_that_raft_does_not_know(snapshot_count):
     old, own, learner = with_a_past(snapshot_count)
     moved, promoted = Member(own.id, ["http://elsewhere:1"], "m1"), Member(learner.id, learner.peer_urls)
-    edit_database(old.disk, store_members([moved, promoted, FORMER], removed=[own.id, 5]))
+    edit_database(old.disk, storage_version_3_6, store_members([moved, promoted, FORMER], removed=[own.id, 5]))
     lines = Lines()
     node = Node(old.disk, log=lines)
     assert (stored(node).members, stored(node).removed) == ({own.id: moved, learner.id: promoted}, {5})
@@ -119,10 +130,57 @@ def test_database_with_storage_version_loses_only_the_members_that_raft_does_not
     assert not node.server.applier.membership.removed
 
 
+def restore_as_etcdctl_3_4(disk, old_members: list[Member]) -> None:
+    """Restore the file `backup` as one member. The database keeps its members, and the WAL has no configuration."""
+    disk.remove_tree("d")
+    restore_to(disk, "d")
+    edit_database(disk, store_members(old_members))
+    contents = read_wal(disk, "d/member/wal", WalSnapshot(1, 1), NullLog())
+    disk.remove_tree("d/member/wal")
+    write_wal(disk, "d/member/wal", contents, WalSnapshot(1, 1, ConfState()), NullLog())
+
+
+@pytest.mark.parametrize("past", ["snapshots", "WAL alone", "restored by etcdctl 3.4"])
+def test_voter_that_only_a_database_of_3_7_lists_stays_a_voter(past):
+    disk = used(new_disk(), 2 if past == "snapshots" else 10_000)
+    if past.startswith("restored"):
+        restore_as_etcdctl_3_4(disk, [FORMER])
+    old = Node(disk).start()
+    old.stop()
+    edit_database(disk, store_members([*old.server.cluster.member_list(), FORMER]))
+    lines = Lines()
+    node = Node(disk, log=lines)
+    node.server.start()
+    node.loop.advance(10 * SECOND)
+    assert raft_members(node) == (sorted([node.server.member_id, FORMER.id]), [])
+    assert (FORMER.id in stored(node).members, corrected(lines), node.server.raft.leader) == (True, [], 0)
+
+
+def test_database_of_3_7_from_the_leader_is_not_corrected():
+    node = Node().start()
+    own, leader = node.server.cluster.member_list()[0], Member(LEADER, ["http://leader:1"], "leader")
+    content, index = leader_state(store_members([own, leader, FORMER]))
+    data = encode_v2store(Membership({own.id: own, LEADER: leader}, set(), None))
+    receive(node, content, data, index, ConfState([own.id, LEADER]))
+    assert FORMER.id in stored(node).members
+
+
+@pytest.mark.parametrize("edits", [[], [storage_version_3_6]], ids=["3.7", "3.6"])
+def test_snapshot_that_etcdctl_3_4_has_restored_starts_with_the_members_of_the_restore(edits):
+    disk = used(new_disk())
+    restore_as_etcdctl_3_4(disk, [FORMER])
+    edit_database(disk, *edits)
+    assert [each.peer_urls for each in inspect(disk, "host", "d").members] == [[PEER]]
+    for _ in range(2):
+        node = Node(disk).start()
+        assert (node.get(b"k0"), list(stored(node).members)) == (b"v", [node.server.member_id])
+        node.stop()
+
+
 def test_member_whose_removal_only_the_wal_has_is_deleted():
     old, own, learner = with_a_past()
     (gone,) = old.server.cluster.removed
-    edit_database(old.disk, store_members([own, learner, Member(gone, learner.peer_urls)]))
+    edit_database(old.disk, storage_version_3_6, store_members([own, learner, Member(gone, learner.peer_urls)]))
     assert stored(Node(old.disk)) == old.server.cluster.membership()
 
 
@@ -132,7 +190,7 @@ def test_former_member_is_deleted_although_a_rejected_removal_names_it():
     node.put(b"k", b"")
     node.stop()
     assert FORMER.id in [change.node_id for change in conf_changes(log_of(node))]
-    edit_database(node.disk, store_members([*node.server.cluster.member_list(), FORMER]))
+    edit_database(node.disk, storage_version_3_6, store_members([*node.server.cluster.member_list(), FORMER]))
     assert stored(Node(node.disk)) == node.server.cluster.membership()
 
 
@@ -165,6 +223,7 @@ def test_last_voter_whose_removal_was_rejected_is_kept():
     node.put(b"k", b"")
     node.stop()
     assert removal.node_id in [change.node_id for change in conf_changes(log_of(node)) if change.type == REMOVE_NODE]
+    edit_database(node.disk, storage_version_3_6)
     assert stored(Node(node.disk)) == node.server.cluster.membership()
     assert node.server.member_id in node.server.cluster.members
 
@@ -180,6 +239,7 @@ def test_member_that_was_added_in_entries_missing_from_the_wal_is_kept():
     true = node.server.cluster.member_list()
     node.disk.write(SEGMENT, wal)
     for _ in range(2):  # the first start pads the WAL
+        edit_database(node.disk, storage_version_3_6)
         node = Node(node.disk).start()
         assert node.server.cluster.member_list() == true
         node.stop()
@@ -196,7 +256,7 @@ def leader_state(*edits) -> tuple[bytes, int]:
 def test_database_from_the_leader_is_corrected(version):
     node = Node().start()
     own, leader = node.server.cluster.member_list()[0], Member(LEADER, ["http://leader:1"], "leader")
-    edits = [store_members([own, leader, FORMER], removed=[own.id])]
+    edits = [storage_version_3_6, store_members([own, leader, FORMER], removed=[own.id])]
     if version == "3.5":
         edits = [drop_storage_version, store_members([Member(LEADER, ["http://old:1"]), FORMER], removed=[own.id])]
     content, index = leader_state(*edits)
@@ -214,8 +274,8 @@ def test_database_that_is_ahead_of_the_leaders_snapshot_is_completed_by_the_entr
     def set_term(tx):
         tx.create_bucket(schema.META).put(schema.TERM, schema.encode_u64(50))
 
-    edits = [set_term, store_members([own, leader, FORMER]), *[drop_storage_version] * (version == "3.5")]
-    content, index = leader_state(*edits)
+    edits = [set_term, store_members([own, leader, FORMER])]
+    content, index = leader_state(*edits, drop_storage_version if version == "3.5" else storage_version_3_6)
     data = encode_v2store(Membership({own.id: own, LEADER: leader}, set(), None))
     receive(node, content, data, index - 1, ConfState([own.id, LEADER]))
     assert FORMER.id in node.server.cluster.members  # the missing entry may add it

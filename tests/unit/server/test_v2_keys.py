@@ -5,13 +5,14 @@ from contextlib import closing
 import pytest
 
 from quorate.interfaces import NullLog
+from quorate.ops.offline.recover.survivor import inspect
 from quorate.proto.etcdserver_pb2 import Request
-from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry
+from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
-from quorate.server.boot.v2_keys import V2KeysError
+from quorate.server.boot.v2_keys import V2KeysError, keys_in_log
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.snapfile import decode_snap, save, snap_name
-from tests.support.data_directories import DB, database, restored, used
+from tests.support.data_directories import DB, database, restored, used, write
 from tests.support.fakes.loop import SECOND, FakeLoop
 from tests.support.node import Node, log_of, new_disk
 from tests.unit.server.log_lines import Lines
@@ -74,6 +75,68 @@ def test_member_restarts_on_a_leaders_snapshot_with_v2_keys_before_it_has_publis
     node.disk.remove("d/member/v2-keys-received")
     with pytest.raises(V2KeysError):
         Node(node.disk)
+
+
+def v2(method, path="", **fields):
+    return Request(ID=1, Method=method, Path=path, **fields).SerializeToString()
+
+
+def append(node, data):
+    """Commit an entry in the WAL of a member that has not started."""
+    index, wal = log_of(node)[-1].index + 1, node.components.wal
+    term = node.components.node.raft.term
+    wal.save(HardState(term, node.components.node.raft.vote, index), [Entry(ENTRY_NORMAL, term, index, data)])
+    wal.sync()
+    node.components.close()
+    return node.disk
+
+
+def test_key_that_only_the_wal_has_stops_the_first_start():
+    disk = append(Node(), v2("PUT", "/1/app/a"))
+    before = files(disk)
+    with pytest.raises(V2KeysError, match=r"write-only: /app\. .*=write-only-skip-check"):
+        Node(disk)
+    assert files(disk) == before
+
+
+def test_member_that_has_applied_a_v2_write_restarts_before_it_has_published():
+    node = Node()
+    node.server.applier.apply([*log_of(node), Entry(ENTRY_NORMAL, 1, 2, v2("PUT", "/1/app"))])
+    node.loop.advance(SECOND)
+    assert Node(append(node, v2("PUT", "/1/app"))).start().get(b"k") is None
+
+
+@pytest.mark.parametrize(
+    ("requests", "keys"),
+    [
+        ([v2("QGET", "/1"), v2("SYNC"), v2("PUT", "/0/version", Val="3.5.0")], []),
+        ([v2("PUT", "/1/a/b"), v2("POST", "/1/queue"), v2("PUT", "/2/users/root")], ["/a", "/queue", "user root"]),
+        ([v2("PUT", "/2/users/", Dir=True), v2("PUT", "/2/enabled", Val="false")], []),
+        ([v2("PUT", "/1/a/b"), v2("PUT", "/1/ab"), v2("DELETE", "/1/a", Recursive=True)], ["/ab"]),
+        ([v2("PUT", "/1/a/b"), v2("PUT", "/1/c"), v2("DELETE", "/1/a"), v2("DELETE", "/1/c")], ["/a"]),
+        ([v2("PUT", "/1/a"), v2("DELETE", "/1/a", PrevValue="other")], ["/a"]),
+        ([v2("PUT", "/1/a", Expiration=5), v2("PUT", "/1/b", Expiration=7), v2("SYNC", Time=6)], ["/b"]),
+        ([v2("PUT", "/1/a"), v2("PUT", "/1/a", Expiration=5, PrevExist=False), v2("SYNC", Time=6)], ["/a"]),
+    ],
+)
+def test_keys_in_the_wal_count_unless_they_were_certainly_removed(requests, keys):
+    assert keys_in_log([Entry(ENTRY_NORMAL, 1, index, data) for index, data in enumerate(requests, 1)]) == keys
+
+
+@pytest.mark.parametrize("place", ["WAL", "snapshot", "nowhere"])
+def test_recover_promises_nothing_for_an_old_database_if_v2_keys_may_have_been_converted_since(place):
+    disk = restored()
+    old = write(disk, 1, snapshot_count=10_000)
+    if place == "WAL":
+        append(Node(disk), v2("PUT", "/1/app"))
+    elif place == "snapshot":
+        add_v2_keys(disk, "app")
+    write(disk, 6)
+    disk.write(DB, old)
+    assert inspect(disk, "host", "d").damage.is_replayable  # etcd 3.4 cannot have run on this database
+    edit_database(disk, drop_storage_version)
+    damage = inspect(disk, "host", "d").damage
+    assert (damage.is_replayable, "etcdctl migrate" in damage.missing) == (place == "nowhere", place != "nowhere")
 
 
 @pytest.mark.parametrize("is_applied", [False, True])

@@ -1,8 +1,8 @@
 """Applies the entries that change the membership, the cluster version or the Raft configuration.
 
 An entry that the database already contains is not executed again. If it is a configuration change, Raft must still
-apply it, unless the `shadow` finds that it was rejected the first time. A snapshot without data has the database's
-configuration and needs no shadow.
+apply it, unless the `shadow` finds that it was rejected the first time. A snapshot with a configuration but without
+data has the database's configuration, and needs no shadow.
 
 Source: etcd server/etcdserver/server.go (applyConfChange).
 """
@@ -17,7 +17,7 @@ from quorate.proto import membership_pb2
 from quorate.raft.types import REMOVE_NODE, UPDATE_NODE, ConfChange, ConfState, Entry, Snapshot
 from quorate.server.apply.old_membership import take_shadow
 from quorate.server.apply.shadow import Shadow, version_of
-from quorate.server.apply.v2_entries import as_v3, writes_v2_key
+from quorate.server.apply.v2_entries import as_v3, note_v2_keys, writes_v2_key
 from quorate.server.audit.recorder import Recorder
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.components import ServerComponents
@@ -42,6 +42,8 @@ class MembershipApplier:
         self._node = components.node
         self._transport = components.transport
         self._cluster = components.cluster
+        self._loop = components.loop
+        self._note_v2_keys = partial(note_v2_keys, components.disk, components.config.member_dir)
         self._shadow: Shadow | None = None
         self._has_warned_of_v2 = False
         self.conf_state = ConfState()
@@ -50,7 +52,7 @@ class MembershipApplier:
     def start(self, snapshot: Snapshot) -> None:
         """Start after a snapshot. The database may contain later entries."""
         self.conf_state = snapshot.conf_state
-        if snapshot.index > 0 and not snapshot.data:
+        if snapshot.conf_state.voters and not snapshot.data:
             self._shadow = None
             self.note_removal()
             return
@@ -88,6 +90,7 @@ class MembershipApplier:
             self._has_warned_of_v2 = True
             advice = "Quorate does not serve them, and its next Raft snapshot lacks them; copy what you need to v3"
             self._log.warn(_CALLER, f"ignoring v2 keys in {source}", advice=advice)
+            self._loop.work(self._note_v2_keys, lambda _result, _error: None)  # without it, a start may need a flag
 
     # -- Configuration changes, and entries that the database already contains
 

@@ -8,9 +8,12 @@ index.
     the database has        its membership
     ----------------------  --------------------------------------------------------------------------------------
     no storage version      is replaced by that of the snapshot's v2 store and the WAL, as of the database's index
-    storage version 3.6+    is what etcd runs on; only members that Raft does not know, or has removed, are deleted
+    storage version 3.6     is what etcd lists; only members that Raft does not know, or has removed, are deleted
+    storage version 3.7     is never corrected: etcd 3.7 takes Raft's configuration from it, so a member that the WAL
+                            does not name may be a live voter
 
-In both cases, an ID that is still a member no longer counts as removed.
+Under the first two rules, an ID that is still a member no longer counts as removed. The first rule also holds for a
+database of any version that `etcdctl` 3.4 has just restored, because that writes the new members only to the v2 store.
 
 If the WAL ends before the database's index, the missing entries may add members. The first rule then keeps the IDs that
 only the database has, and `apply.membership` completes it when the rest has arrived. The second rule does nothing.
@@ -21,17 +24,33 @@ A correction is stored by the database's next commit. After a crash, the next st
 from functools import partial
 from typing import Final
 
+from quorate.errors import LocalDamageError
 from quorate.interfaces import Log, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import hex_id, member_json
 from quorate.membership.v2store import Membership
+from quorate.membership.version import V3_5, V3_7, Version, parse_version
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, ENTRY_NORMAL, Entry, Snapshot
-from quorate.server.apply.shadow import Shadow
+from quorate.server.apply.shadow import Shadow, is_just_restored
 from quorate.server.shared.raft_log import conf_changes, has_padding
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 
 _CALLER: Final = "server/apply/old_membership.py"
+
+
+def stored_version(backend: Backend) -> Version:
+    """Return the database's storage version; 3.5 stands for everything below 3.6. Raises CorruptError."""
+    stored = backend.get(schema.META, schema.STORAGE_VERSION)
+    try:
+        return V3_5 if not stored else parse_version(stored.decode("latin-1"))
+    except ValueError as error:
+        raise LocalDamageError(backend.path, -1, f"bucket meta: storageVersion: {error}") from error
+
+
+def has_true_members(backend: Backend, snapshot: Snapshot) -> bool:
+    """Return whether the database's members define Raft's configuration, whatever the snapshot and the WAL name."""
+    return stored_version(backend) >= V3_7 and not is_just_restored(snapshot, partial(backend.get, schema.META))
 
 
 def correct_membership(
@@ -41,6 +60,8 @@ def correct_membership(
 
     `entries` follow the snapshot. Raises CorruptError and OSError.
     """
+    if has_true_members(backend, snapshot):
+        return
     applied = [each for each in entries if each.index <= index]
     shadow = Shadow(NullLog(), snapshot, cluster, partial(backend.get, schema.META))
     shadow.replay(applied)

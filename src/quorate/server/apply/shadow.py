@@ -1,7 +1,7 @@
 """The membership as of each entry that a database already contains, from a snapshot's v2 store and the later entries.
 
 Raft must apply such a configuration change again, unless it was rejected the first time. The shadow decides that. For a
-database without a storage version it is also authoritative; see `old_membership`.
+database without a storage version, or one that was just restored, it is also authoritative; see `old_membership`.
 """
 
 from collections.abc import Callable
@@ -46,7 +46,8 @@ class Shadow:
         self.v2_keys = start.user_keys
         self.cluster = Cluster.from_membership(log, _at_index(start, snapshot), NO_LIMIT)
         self.cluster.set_id(stored.local_id, stored.cluster_id)
-        self.is_authoritative = not meta(schema.STORAGE_VERSION) and (snapshot.index == 0 or bool(snapshot.data))
+        is_old = not meta(schema.STORAGE_VERSION) and (snapshot.index == 0 or bool(snapshot.data))
+        self.is_authoritative = is_old or is_just_restored(snapshot, meta)
         self._stored = stored
         # A database without a term may lack voters, which etcd 3.4 stored elsewhere.
         self._additions = [ADD_NODE, ADD_LEARNER_NODE] if meta(schema.TERM) else [ADD_LEARNER_NODE]
@@ -104,6 +105,12 @@ class Shadow:
             if not member.name and stored is not None:
                 member.name = stored.name
         return Membership(members, set(self.cluster.removed), self.cluster.version or self._stored.version)
+
+
+def is_just_restored(snapshot: Snapshot, meta: ReadMeta) -> bool:
+    """Return whether a restore wrote this snapshot and its v2 store, and the database has applied nothing since."""
+    is_at_snapshot = meta(schema.CONSISTENT_INDEX) == schema.encode_u64(snapshot.index)
+    return snapshot.term == 1 and bool(snapshot.data) and is_at_snapshot  # elected leaders have later terms
 
 
 def version_of(request: membership_pb2.ClusterVersionSetRequest, index: int) -> Version:

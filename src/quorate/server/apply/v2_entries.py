@@ -9,9 +9,13 @@ Source: etcd server/etcdserver/apply_v2.go.
 from typing import Final
 
 from quorate.errors import CorruptError
+from quorate.interfaces import Disk
 from quorate.membership.member import parse_hex_id, parse_member_json
 from quorate.proto import membership_pb2
 from quorate.proto.etcdserver_pb2 import Request
+
+V2_KEYS_RECEIVED: Final = "v2-keys-received"
+"""An empty file in `member`: Quorate has run on this directory with v2 keys. See `boot.v2_keys`."""
 
 _ATTRIBUTES_PREFIX: Final = "/0/members/"
 _ATTRIBUTES_SUFFIX: Final = "/attributes"
@@ -39,3 +43,9 @@ def as_v3(request: object, index: int) -> object:
 def writes_v2_key(request: object) -> bool:
     """Return whether a request stores a client's key, user or role through the v2 API."""
     return isinstance(request, Request) and request.Method in ("PUT", "POST") and not request.Path.startswith("/0/")
+
+
+def note_v2_keys(disk: Disk, member_dir: str) -> None:
+    """Create the file V2_KEYS_RECEIVED durably. Blocks, and raises OSError."""
+    disk.open(f"{member_dir}/{V2_KEYS_RECEIVED}", create=True).close()
+    disk.sync_dir(member_dir)

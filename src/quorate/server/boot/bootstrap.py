@@ -11,7 +11,7 @@ creates a WAL with those IDs in its metadata, and writes the cluster's first ent
 A database below storage version 3.6 may hold a wrong membership. The snapshot's .snap file and the entries after it
 replace that (`apply.old_membership`). From 3.6 on, .snap files are written but not read. They allow a rollback to etcd
 3.6, and they mark a snapshot record in the WAL as valid, because `--force-new-cluster` abandons records of the old
-cluster.
+cluster. At storage version 3.7, Raft always starts with the database's members.
 
 Everything is validated before it is used. A CorruptError names the file, and the offset if there is one, and nothing is
 left half loaded. Old files are purged only once everything has loaded, because `quorate recover` may need them. The
@@ -38,7 +38,7 @@ from quorate.lease.lessor import Lessor
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id, parse_initial_cluster
 from quorate.membership.v2store import decode_v2store
-from quorate.membership.version import SERVER_VERSION, V3_5, V3_6, Version, parse_version, storage_steps
+from quorate.membership.version import SERVER_VERSION, V3_6, storage_steps
 from quorate.mvcc.store import Store, StoreOptions
 from quorate.mvcc.watch.hub import WatchHub
 from quorate.raft.core import Config
@@ -47,7 +47,7 @@ from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import NO_LIMIT, ConfState, Entry, HardState, Snapshot
 from quorate.sched.thresholds import thresholds
-from quorate.server.apply.old_membership import correct_membership
+from quorate.server.apply.old_membership import correct_membership, has_true_members, stored_version
 from quorate.server.boot.corruption_check import check_history
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.boot.initial_cluster import check_initial, has_duplicate, warn_of_stale_peer_urls
@@ -71,7 +71,7 @@ from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.stuck_index import refuse_stuck_index
-from quorate.server.boot.v2_keys import refuse_v2_keys
+from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
@@ -81,7 +81,7 @@ from quorate.server.shared.transport import Transport
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt import Db
 from quorate.storage.purge import Purge
-from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, META, STORAGE_VERSION, TERM, decode_u64
+from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, META, TERM, decode_u64
 from quorate.storage.snapfile import clean_up, load_newest, release_snap_dbs, remove_beyond, snap_db_name, snap_name
 from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
@@ -122,7 +122,7 @@ class BootstrapOptions:
     """Whether to start on a database that is older than the newest snapshot, if the WAL has the missing entries."""
 
     skip_v2_check: bool = False
-    """Whether to start although the newest snapshot has keys of the v2 API. See `v2_keys`."""
+    """Whether to start although the newest snapshot or the WAL has keys of the v2 API. See `v2_keys`."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
@@ -290,7 +290,7 @@ class Bootstrap:
     def _starting_snapshot(self, records: list[WalSnapshot], index: int) -> tuple[Snapshot | None, bool]:
         """Return the snapshot to start from, and whether the database holds the complete membership."""
         config = self.config
-        complete = _stored_version(self.backend) >= V3_6
+        complete = stored_version(self.backend) >= V3_6
         if not complete:
             refuse_stuck_index(self.disk, config, records, index, self._meta_number(TERM))
         snapshot = newest_recorded(records, self.disk.list_dir(config.snap_dir), index) if complete else None
@@ -350,6 +350,8 @@ class Bootstrap:
                 raise LocalDamageError(config.wal_dir, -1, text)
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
+        if self._checks_v2_keys():
+            refuse_v2_keys(self.disk, config, keys_in_log(contents.entries))
         self._fill_log(snapshot, contents, index, local_id)
         cluster = Cluster(self.log, config.max_learners)
         cluster.set_id(local_id, cluster_id)
@@ -368,9 +370,10 @@ class Bootstrap:
                 "commit-index": contents.hard_state.commit,
             }
             self.log.info(_CALLER, "restarting local member", **fields)
-        if snapshot is not None and complete:
-            snapshot.conf_state = _configuration(cluster, self.db_path)
         self._fill_storage(snapshot, contents.hard_state, contents.entries)
+        first = self.storage.snapshot()  # its index is 0 if the log is complete
+        if (snapshot is not None and complete) or (index > 0 and has_true_members(self.backend, first)):
+            first.conf_state, first.data = _configuration(cluster, self.db_path), None
         return cluster
 
     def _is_unfinished(self, contents: WalContents, index: int) -> bool:
@@ -408,8 +411,11 @@ class Bootstrap:
             keys = decode_v2store(snapshot.data or b"").user_keys
         except ValueError as error:
             raise LocalDamageError(path, -1, str(error)) from error
-        if not self.options.skip_v2_check and _stored_version(self.backend) < V3_6:
+        if self._checks_v2_keys():
             refuse_v2_keys(self.disk, self.config, keys)
+
+    def _checks_v2_keys(self) -> bool:
+        return not self.options.skip_v2_check and stored_version(self.backend) < V3_6
 
     def _adopt_received(self, snapshot: Snapshot, index: int) -> int:
         """Install the database of a snapshot from the leader, if a crash interrupted that.
@@ -583,19 +589,10 @@ def _configuration(cluster: Cluster, db_path: str) -> ConfState:
     return ConfState(voters, [member.id for member in cluster.member_list() if member.is_learner])
 
 
-def _stored_version(backend: Backend) -> Version:
-    """Return the database's storage version; 3.5 stands for everything below 3.6."""
-    stored = backend.get(META, STORAGE_VERSION)
-    try:
-        return V3_5 if not stored else parse_version(stored.decode("latin-1"))
-    except ValueError as error:
-        raise LocalDamageError(backend.path, -1, f"bucket meta: storageVersion: {error}") from error
-
-
 def _check_storage_version(backend: Backend, log: Log) -> None:
     """Refuse a database whose storage version is that of a newer etcd."""
     try:
-        storage_steps(_stored_version(backend), SERVER_VERSION)
+        storage_steps(stored_version(backend), SERVER_VERSION)
     except ValueError as error:
         log.error(_CALLER, "Failed to validate schema", error=str(error))  # noqa: TRY400
         raise StartError(str(error)) from None

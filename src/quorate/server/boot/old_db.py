@@ -5,27 +5,31 @@ database's index, the member starts from an earlier snapshot record, and Raft de
 rewritten for that, so it is as crash-safe as any other start. The log and the vote are untouched, so the member can
 stay in its cluster.
 
-Three events change a database without entries that describe the change. A replay must cross none of them:
+Four events change a database without entries that describe the change. A replay must cross none of them:
 
     a snapshot from the leader, or `quorate recover`    the WAL's reader finds a record without its entry
     a restore                                           its snapshot record has term 1
     padding (see `initial_entries`)                     an empty entry that is not the first of its term
+    `etcdctl migrate` of etcd 3.4                       it leaves no trace, so any key of the v2 API counts
 
 A database names neither its cluster nor its member, so `mismatch` compares its contents with the log.
 """
 
 import re
-from contextlib import ExitStack
+from collections.abc import Iterable
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.errors import CorruptError, LocalDamageError
 from quorate.interfaces import Disk, NullLog
+from quorate.membership.v2store import decode_v2store
 from quorate.mvcc.record import key_value_fields
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.raft.codec import decode_conf_change
 from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from quorate.server.boot.restored_db import DATA_BUCKETS, is_old_wal
 from quorate.server.boot.stored_state import read_state, view_of
+from quorate.server.boot.v2_keys import has_v2_writes
 from quorate.server.boot.wal import read_wal
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.raft_log import has_padding, loaded
@@ -78,9 +82,22 @@ def replay_start(disk: Disk, snap_dir: str, wal_dir: str, tx: ReadTx, records: l
         reached = max(commit, highest_snap_index(disk.list_dir(snap_dir)))
         if not entries or entries[-1].index < reached or mismatch(tx, records, entries, commit):
             return None
+        if may_lack_converted_keys(disk, snap_dir, tx, entries):
+            return None
     newest = max(each.index for each in records)
     log = [Entry(ENTRY_NORMAL, start.term, start.index, None), *(each for each in entries if each.index > start.index)]
     return None if has_padding([each for each in log if index <= each.index <= newest]) else start
+
+
+def may_lack_converted_keys(disk: Disk, snap_dir: str, tx: ReadTx, entries: Iterable[Entry]) -> bool:
+    """Return whether `etcdctl migrate` may have written keys into a later copy of this database."""
+    if view_of(tx).get(schema.META, schema.STORAGE_VERSION):
+        return False  # etcd 3.4 cannot have run since
+    for name in filter(_SNAP_NAME.fullmatch, disk.list_dir(snap_dir)):
+        with suppress(ValueError):
+            if decode_v2store(decode_snap(disk.read(f"{snap_dir}/{name}")).data or b"").user_keys:
+                return True
+    return has_v2_writes(entries)
 
 
 def _has_snap_file(disk: Disk, snap_dir: str, record: WalSnapshot) -> bool:

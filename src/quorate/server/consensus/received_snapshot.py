@@ -5,7 +5,6 @@ They run in the storage thread or in time slices. `snapshots` orders them and sw
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, Loop
@@ -16,6 +15,7 @@ from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.shadow import stored_membership
+from quorate.server.apply.v2_entries import note_v2_keys
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.bolt.reach import Reach
@@ -24,9 +24,6 @@ from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
-
-V2_KEYS_RECEIVED: Final = "v2-keys-received"
-"""An empty file in `member`: Quorate has stored a leader's snapshot with v2 keys. See `boot.v2_keys`."""
 
 
 def save_received(
@@ -41,9 +38,7 @@ def save_received(
 ) -> None:
     """Write a received snapshot's .snap file, and then its WAL records. Runs in the storage thread."""
     if stored_membership(snapshot).user_keys:
-        member = directory.rpartition("/")[0]
-        disk.open(f"{member}/{V2_KEYS_RECEIVED}", create=True).close()
-        disk.sync_dir(member)
+        note_v2_keys(disk, directory.rpartition("/")[0])
     snapfile.save(disk, directory, snapshot, log, times)
     wal.save_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
     if state is not None:

@@ -6,6 +6,7 @@ copied in from another cluster. The database is damaged, so whatever can be read
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
@@ -18,12 +19,16 @@ from quorate.server.apply.v2_entries import writes_v2_key
 from quorate.server.shared import entry as kinds
 from quorate.storage import schema
 
+CONVERTED_KEYS: Final = (
+    "The member has had keys of the v2 API. Any keys that `etcdctl migrate` converted from them cannot be recovered."
+)
+
 
 def database_only(disk: Disk, db_path: str, entries: list[Entry]) -> str:
     """Describe what a rebuild from these entries, the whole Raft log, would lack. Return "" if nothing shows a loss."""
     parsed = [kinds.parse_entry(each.data or b"", each.index) for each in entries if each.type == ENTRY_NORMAL]
     if any(writes_v2_key(each.request) for each in parsed):
-        return "The WAL has writes of the v2 API. Keys that `etcdctl migrate` converted from them cannot be recovered."
+        return CONVERTED_KEYS
     puts = [put for each in parsed for put in _puts(each.request)]
     keys, values = {put.key for put in puts}, {put.value for put in puts}
     highest = 1 + sum(each.kind in (kinds.PUT, kinds.TXN, kinds.DELETE_RANGE, kinds.LEASE_REVOKE) for each in parsed)

@@ -17,9 +17,9 @@ from quorate.membership.member import compute_cluster_id
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import BackupError, Paths, reading
-from quorate.ops.offline.recover.database_only import database_only
+from quorate.ops.offline.recover.database_only import CONVERTED_KEYS, database_only
 from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapshot
-from quorate.server.boot.old_db import highest_snap_index, mismatch
+from quorate.server.boot.old_db import highest_snap_index, may_lack_converted_keys, mismatch
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import read_metadata
 from quorate.server.history.id_file import read_owner
@@ -85,7 +85,12 @@ def missing_writes(disk: Disk, paths: Paths, scan: WalScan, found: Salvage) -> s
         return f"The WAL's end is unreadable or missing, so any writes after Raft index {last} cannot be recovered."
     if has_padding([Entry(ENTRY_NORMAL, found.stored.term, found.stored.index, None), *found.entries]):
         return "The WAL has empty entries that may stand for writes that only the lost database had."
-    return "" if found.base else database_only(disk, paths.db, found.entries)
+    if not found.base:
+        return database_only(disk, paths.db, found.entries)
+    if found.base == "db" and found.stored.index >= highest_snap_index(_snap_files(disk, paths)):
+        return ""  # nothing shows that there was a later database
+    with reading(disk, f"{paths.snap}/{found.base}", NullLog(), False) as (_, tx):
+        return CONVERTED_KEYS if may_lack_converted_keys(disk, paths.snap, tx, scan.entries.values()) else ""
 
 
 def identify(disk: Disk, paths: Paths, scan: WalScan, found: Salvage, peer_urls: list[str]) -> tuple[int, int]:
