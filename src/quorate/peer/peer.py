@@ -114,7 +114,7 @@ class Peer(Owner):
         self._read = [False, False]  # by stream kind: whether the stream from the peer is established
         self._refusing: set[str] | None = None  # URLs that refused since the last stream; None once reported
         self._failure = ""  # the last failure that was logged
-        self._other_cluster = ""  # the peer's cluster ID, once a mismatch has been logged
+        self.other_cluster = ""  # the peer's cluster ID, from a mismatch until a stream is established
         self._waiting: Callable[[], None] | None = None  # called when there is capacity for proposals again
         self._wait_until_ns = 0  # without a stream, proposals are posted only once `heard_ns` has reached this
         self.pipeline = Pipeline(loop, owner.dialer, identity, self)
@@ -264,6 +264,7 @@ class Peer(Owner):
     def reader_up(self, kind: int, version: Version) -> None:
         self._owner.reconnected(self.id)
         self.version = version
+        self.other_cluster = ""
         self._read[kind] = True
         self._refusing = set()
         self._established("reader", kind)
@@ -317,9 +318,9 @@ class Peer(Owner):
 
     def in_other_cluster(self, cluster: str) -> None:
         """Log a cluster ID mismatch, once for each cluster ID."""
-        if cluster == self._other_cluster:
+        if cluster == self.other_cluster:
             return
-        self._other_cluster = cluster
+        self.other_cluster = cluster
         text = "request sent was ignored by remote peer due to cluster ID mismatch"
         fields: dict[str, object] = {
             **self._ids(),
@@ -347,7 +348,7 @@ class Peer(Owner):
     def _activate(self) -> None:
         if self.active_since_ns == 0 and not self._stopped:
             self.active_since_ns = self._loop.monotonic_ns()
-            self._failure = self._other_cluster = ""
+            self._failure = self.other_cluster = ""
             self._log.info(_STATUS, "peer became active", **{"peer-id": hex_id(self.id)})
 
     def _deactivate(self, action: str, source: str, reason: str) -> None:

@@ -7,7 +7,8 @@ from quorate.proto import rpc_pb2 as pb
 QUORUM_ADVICE = "Start the other members. If they are permanently lost, see `quorate recover --help`."
 PEER_CAUSES = (
     "In the members' logs, `rejected connection` from a peer points to a wrong peer certificate or CA, and "
-    "`cluster ID mismatch` to different --initial-cluster lists or tokens."
+    "`cluster ID mismatch` to different --initial-cluster lists or tokens, or to restores from different files or "
+    "with different programs."
 )
 IF_RUNNING = f"If they are running, they cannot reach each other. {PEER_CAUSES}"
 

@@ -29,6 +29,7 @@ class Readiness:
         self.open_ports: Callable[[], None] | None = None
         self.on_ready: Callable[[], None] | None = None
         self.opened_ports = False
+        self.has_restored_data = False  # so its store is not empty, although it has never been ready
         self._components = components
         self._state = components.state
         self._raft = raft
@@ -62,7 +63,7 @@ class Readiness:
         ):
             return
         own = components.cluster.member(components.member_id)
-        if own is None or not own.client_urls or applier.membership.removed:
+        if own is None or not (own.client_urls or self.has_restored_data) or applier.membership.removed:
             return
         if applier.applied_index < self._raft.committed_index or applier.behind():
             return

@@ -65,8 +65,10 @@ RUNBOOKS = {
               $ quorate doctor --explain corrupt
             - If the member reports another history, keep its data directory, which may be the only copy of the data.
               $ quorate doctor --explain histories-differ
+            - If the members were restored from different files or with different programs, follow "Restore a snapshot"
+              with one file. If the others already serve, restore only this member, exactly as they were restored.
         """,
-        procedures=(UNDO_RECOVERY, REPLACE_MEMBER, RESUME_BACKUPS),
+        procedures=(UNDO_RECOVERY, REPLACE_MEMBER, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "members-down": runbook(
         "Members are down, or quorum is lost",

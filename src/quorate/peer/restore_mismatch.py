@@ -1,0 +1,58 @@
+"""Explains why a freshly restored member finds no cluster: its peers were restored to another cluster ID.
+
+A restore derives the IDs from the file, so that members with different data reject each other. Such a member has no
+leader and serves nothing in any case. This module only makes it say why, in its log and to clients such as `doctor`.
+"""
+
+from typing import Final
+
+from quorate.membership.member import hex_id
+from quorate.peer.peer import Peer
+from quorate.server.core import Server
+from quorate.server.history.evidence import BOOTSTRAP_TERM
+from quorate.server.shared.state import OTHER_HISTORY
+
+_CALLER: Final = "peer/restore_mismatch.py"
+
+
+class RestoreMismatch:
+    """Sets the member's fault while peers of other clusters keep it from ever having a leader."""
+
+    def __init__(self) -> None:
+        self._reason = ""
+
+    def tick(self, server: Server, peers: dict[int, Peer]) -> None:
+        """Begin, change or end the fault."""
+        reason = _reason(server, peers) if _is_unused_restore(server) else ""
+        if reason == self._reason:
+            return
+        self._reason = reason
+        if reason:
+            server.log.warn(_CALLER, "not serving, because the restored members form no cluster", reason=reason)
+            server.readiness.has_restored_data = True
+        server.state.set_fault(OTHER_HISTORY, reason)
+
+
+def _is_unused_restore(server: Server) -> bool:
+    """Return whether the Raft log is still only the snapshot of a restore, although a leader is overdue."""
+    log = server.node.raft.log
+    last = log.last_index()
+    return log.first_index() > last > 0 and log.term(last) == BOOTSTRAP_TERM and server.contact.is_leaderless()
+
+
+def _reason(server: Server, peers: dict[int, Peer]) -> str:
+    voters = server.cluster.voters()
+    others = [
+        f"{each.name} has {peers[each.id].other_cluster}"
+        for each in voters
+        if each.id in peers and peers[each.id].other_cluster
+    ]
+    if 2 * len(others) < len(voters):
+        return ""
+    return (
+        f"it was restored with the cluster ID {hex_id(server.cluster.cluster_id)}, but {' and '.join(sorted(others))}. "
+        "The members were restored from different files, with different programs (such as upstream's etcdutl and "
+        "Quorate's) or with different flags, or some were not restored yet. Restore each member that differs again, "
+        "into an empty directory, with the same file, program, --initial-cluster, --initial-cluster-token and "
+        "--bump-revision as the others."
+    )
