@@ -121,6 +121,8 @@ class BackupAgent(Child):
             "name": settings.server.name,
             "restore_if_empty": settings.backup_restore_if_empty,
             "member_dir": os.path.abspath(settings.server.member_dir),
+            "peer_urls": settings.peer_urls(),
+            "client_urls": settings.server.client_urls,
         }
         # In its own session, the agent and its children do not get the signals of the member's terminal.
         try:

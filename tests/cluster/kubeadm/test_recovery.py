@@ -122,6 +122,9 @@ def test_undo_brings_back_a_namespace(load, kind):
 @pytest.mark.compared
 def test_restore_a_snapshot(kind):
     verify, stop, restore, check = commands("Restore a snapshot", "recover/snapshots.md")
+    if kind != "quorate":  # as the step says for upstream's etcdutl
+        flags = "--bump-revision=1000000000 --mark-compacted --initial-cluster-token=restored"
+        restore = restore.replace("backup.db", f"backup.db {flags}")
     with plane.api_load() as load:
         load.wait()
         saved = set(load.user.acknowledged)
@@ -134,16 +137,6 @@ def test_restore_a_snapshot(kind):
         assert "after-the-snapshot" not in load.user.stored()
     deploy("after-restore")
     if kind == "quorate":
-        run, _ = commands("Resume the backups", "recover/restore.md")
-        operate(
-            MASTERS[0],
-            f"""
-            set -m
-            {run.rstrip()} --recipient=$(grep -o 'age1\\w*' /shared/backup.key) &>log &
-            until grep 'uploaded a full snapshot' log; do kill -0 $!; sleep 1; done
-            kill -INT %1; while pgrep -g $!; do sleep 1; done
-        """,
-        )
         sh("kubectl create configmap after-the-restore")
         plane.wait_for_backup(MASTERS[0])
 

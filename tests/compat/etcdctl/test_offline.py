@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.server.boot.dirs import ORIGIN
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.compat.members import SingleMember, copy_sparse
 from tests.support.oracle import upstream_release
@@ -57,7 +58,7 @@ def compare_restore(clients: ClientComparison, folder: str, *args: str, code: in
     trees = []
     for setup in clients.setups:
         root = Path(setup.member.owned) / folder
-        trees.append(sorted(str(path.relative_to(root)) for path in root.rglob("*")))
+        trees.append(sorted(str(path.relative_to(root)) for path in root.rglob("*") if path.name != ORIGIN))
     assert trees[1:] == 2 * trees[:1]
     assert bool(trees[0]) == (code == 0)
 

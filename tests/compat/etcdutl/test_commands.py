@@ -78,7 +78,7 @@ def test_snapshot_restore_matches_upstream(pair: Pair, flags: list[str]) -> None
     pair.snapshot()
     pair.compare("snapshot", "restore", "snap.db", "--data-dir=d", "--bump-revision=0", *flags, code=0)
     actual = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
-    assert actual[0] == actual[1]
+    assert set(actual[0]) ^ set(actual[1]) == {"d/member/restored-from"}
     for folder in pair.folders.values():
         assert quorate(folder, "verify", "--data-dir=d", *[flag for flag in flags if "wal" in flag]).code == 0
     logs = [folder / ("log" if "--wal-dir=log" in flags else "d/member/wal") for folder in pair.folders.values()]

@@ -335,7 +335,7 @@ def test_member_starts_from_legacy_etcdutl_backup(
 @pytest.mark.tier("release")
 def test_migrate_raises_and_lowers_storage_version(member: Member, tmp_path: Path) -> None:
     path, before = saved("3.5")
-    restore(path, member)
+    restore(path, member, "--bump-revision=0")
     folder = Path(member.owned)
 
     def migrate(target: str, *more: str) -> tuple[int, str, list[str]]:
@@ -372,7 +372,7 @@ def test_hashkv_of_snapshot_file_equals_hashkv_of_member(member: Member) -> None
     folder = Path(member.owned)
     done = quorate(folder, "hashkv", str(path))
     assert done.stdout.decode() == f"{before.hash}, {before.revision}, {before.compact_revision}\n"
-    restore(path, member)
+    restore(path, member, "--bump-revision=0")
     member.start()
     with Client(member) as client:
         for revision in (before.compact_revision, before.compact_revision + 3, before.revision):

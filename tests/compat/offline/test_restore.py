@@ -3,19 +3,25 @@
 import json
 import re
 import subprocess
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from quorate.client import BlockingClient
 from quorate.errors import CorruptError
 from quorate.interfaces import Log, NullLog
+from quorate.mvcc.record import encode_key_value
+from quorate.mvcc.revision import revision_key
 from quorate.ops.offline.files import BackupError, change
-from quorate.ops.offline.restore import RestoreOptions, restore
+from quorate.ops.offline.restore import RestoreOptions, for_file, restore
 from quorate.ops.offline.status import snapshot_status
+from quorate.ops.offline.verify import verify_file
 from quorate.runtime.disk import OsDisk
+from quorate.storage import schema
 from quorate.storage.snapfile import decode_snap
 from tests.compat.offline.history import records, saved
-from tests.support.oracle import upstream_binary
+from tests.support.oracle import running, upstream_binary
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 DISK, QUIET = OsDisk(), NullLog()
@@ -83,6 +89,7 @@ def test_restored_directory_matches_that_of_upstream_etcdutl(
         [upstream_binary("etcdutl"), "snapshot", "restore", str(path), *flags], check=True, capture_output=True
     )
     seen = {str(each.relative_to(quorate)) for each in quorate.rglob("*")}
+    seen.remove("member/restored-from")
     assert seen == {str(each.relative_to(upstream)) for each in upstream.rglob("*")}
     for log in (each for each in seen if each.endswith(".wal")):
         assert records(quorate / log) == records(upstream / log)
@@ -91,8 +98,8 @@ def test_restored_directory_matches_that_of_upstream_etcdutl(
     found = upstream_status(quorate / "member/snap/db")
     wanted = upstream_status(upstream / "member/snap/db")
     assert {**found, "totalSize": 0} == {**wanted, "totalSize": 0}
-    for each in quorate.rglob("*"):
-        assert each.stat().st_mode == (upstream / each.relative_to(quorate)).stat().st_mode, each
+    for each in seen:
+        assert (quorate / each).stat().st_mode == (upstream / each).stat().st_mode, each
 
 
 def test_restore_reuses_free_pages_so_that_the_database_stays_below_its_quota(tmp_path: Path) -> None:
@@ -139,6 +146,44 @@ def test_failed_restore_leaves_no_directory(tmp_path: Path) -> None:
     assert "is too large: the maximum" in refused(path, target, bump_revision=1 << 63, mark_compacted=True)
 
 
+def signed_with(tmp_path: Path, bucket: bytes, key: bytes, value: bytes) -> Path:
+    """Return a snapshot with one more pair, and a valid checksum."""
+    path = tmp_path / "signed.db"
+    path.write_bytes(saved("quorate")[0].read_bytes()[:-32])
+    change(DISK, str(path), QUIET, lambda tx: tx.create_bucket(bucket).put(key, value))
+    content = path.read_bytes()
+    path.write_bytes(content + sha256(content).digest())
+    return path
+
+
+def test_a_history_with_which_no_member_starts_is_compacted_with_a_warning_or_refused(tmp_path: Path) -> None:
+    """etcd can compact a live key away, and then write its next version."""
+    revision, target, log = saved("quorate")[1].revision + 1, tmp_path / "restored", WarningLog()
+    record = encode_key_value(b"lost", 2, revision, 2, b"value", 0)
+    path = signed_with(tmp_path, schema.KEY, revision_key(revision, 0), record)
+    assert "--mark-compacted" in refused(path, target)
+    assert ["--mark-compacted" in each.advice for each in verify_file(DISK, str(path)).findings] == [True]
+    restore(DISK, for_file(RestoreOptions(str(path), data_dir=str(target), skip_hash_check=True)), log)
+    assert ["inconsistent history" in each for each in log.warnings] == [True]
+    with running("quorate", str(target)) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        assert client.range("lost").kvs[0].value == b"value"
+
+
+@pytest.mark.parametrize(("bucket", "key", "value", "problem"), [
+    (schema.KEY, revision_key(1 << 20, 0), encode_key_value(b"k", 2, 2, 1, b"", 0), "wrong mod_revision"),
+    (schema.AUTH_USERS, b"user", b"\xff", "the snapshot is corrupt"),
+    (schema.META, schema.STORAGE_VERSION, b"3.9.0", "newer etcd"),
+    (schema.CLUSTER, schema.CLUSTER_VERSION, b"3.9.0", "newer etcd"),
+], ids=["record", "user", "storage-version", "cluster-version"])  # fmt: skip
+def test_a_valid_checksum_does_not_excuse_a_database_with_which_no_member_starts(
+    tmp_path: Path, bucket: bytes, key: bytes, value: bytes, problem: str
+) -> None:
+    path, target = signed_with(tmp_path, bucket, key, value), tmp_path / "restored"
+    for error in (refused(path, target), refused(path, target, bump_revision=1000, mark_compacted=True)):
+        assert problem in error
+        assert "--mark-compacted" not in error
+
+
 def test_status_warns_about_a_checksum_mismatch(tmp_path: Path) -> None:
     path, _ = saved("quorate")
     content = bytearray(path.read_bytes())
@@ -155,4 +200,4 @@ def test_restore_normalizes_directory_paths(tmp_path: Path) -> None:
     path, _ = saved("quorate")
     restore(DISK, RestoreOptions(str(path), data_dir=f"{tmp_path}/x/../y", wal_dir=f"{tmp_path}/x/../wal/"), QUIET)
     assert sorted(each.name for each in tmp_path.iterdir()) == ["wal", "y"]
-    assert sorted(each.name for each in (tmp_path / "y/member").iterdir()) == ["snap"]
+    assert sorted(each.name for each in (tmp_path / "y/member").iterdir()) == ["restored-from", "snap"]

@@ -336,6 +336,15 @@ def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_runnin
     assert_sample(lab.run(LIST_ARCHIVE), "Resume the backups", "recover/restore.md")
 
     restore_snapshot_after_losing_all_disks(lab)
+    put_and_wait_until_archived(lab, "after-snapshot-restore")
+
+    # The backups do not resume by themselves after upstream's etcdutl, which leaves no such file.
+    lab.kill_all()
+    for member in MEMBERS:
+        lab.destroy(member)
+    restore = commands("Restore a snapshot", "recover/snapshots.md")[2]
+    lab.run_in_parallel(restore.replace("&& chown", '&& rm "$DATA_DIR/member/restored-from" && chown'))
+    lab.run_on_each("wait_member")
     with backup_agent(lab, f"ARCHIVE=archive\n{NEW_HISTORY.strip()} --recipient={recipient}"):
         pass
-    put_and_wait_until_archived(lab, "after-snapshot-restore")
+    put_and_wait_until_archived(lab, "after-new-history")

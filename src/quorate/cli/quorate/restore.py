@@ -22,16 +22,27 @@ from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
 from quorate.ops.backup.restore import Restored, restore_file, restore_member
 from quorate.ops.backup.store import atomic_file
 from quorate.ops.backup.target import Target, locate
+from quorate.ops.offline.file_origin import DEFAULT_PEER_URL
 from quorate.ops.offline.files import BackupError, leaves, reading
 from quorate.ops.offline.records import RecordCheck
-from quorate.ops.offline.restore import BUMP, RestoreOptions, for_file, repeat_advice, restore
+from quorate.ops.offline.restore import BUMP, CALLER, RestoreOptions, for_file, repeat_advice, restore
 from quorate.runtime.disk import OsDisk
 from quorate.storage.schema import KEY
 
-DEFAULT_PEER_URL: Final = "http://localhost:2380"
 _MEMBER_FLAGS: Final = (
     "wal-dir", "name", "initial-cluster", "initial-advertise-peer-urls", "initial-cluster-token", "bump-revision",
 )  # fmt: skip
+
+
+class _Warnings(NullLog):
+    """Keeps the warnings of a restore."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+
+    def warn(self, caller: str, msg: str, **fields: object) -> None:  # noqa: ARG002
+        if caller == CALLER:
+            self.texts.append(msg)
 
 
 def run(context: Context) -> None:
@@ -93,18 +104,20 @@ def _from_snapshot_file(context: Context, path: str, target: Target, wants_json:
         )
     bump = context.number("bump-revision") if "bump-revision" in context.changed else BUMP
     with opened(context, path):
-        disk, options = SnapshotDisk(path, 0), _options(context, path)
+        disk, options, log = SnapshotDisk(path, 0), _options(context, path), _Warnings()
         with closing(disk.open(path, read_only=True)) as file:
             size = file.size()
         _check_size(path, size, options.skip_hash_check)
-        cluster_id = restore(disk, for_file(options, bump), NullLog()).cluster_id
+        cluster_id = restore(disk, for_file(options, bump), log).cluster_id
         revision, keys = _content(disk, path)
+    for each in log.texts:
+        warn(each)
     if not has_digest(size):
         warn("a copied database lacks any writes that were only in the WAL; restore all members from this one copy")
     data_dir = context.text("data-dir")
     fields = {"data_dir": data_dir, "bump_revision": bump, "cluster_id": f"{cluster_id:x}"}
     advice = repeat_advice(str(bump + BUMP))
-    fields |= {"revision": revision, "keys": keys, "warnings": [advice]}
+    fields |= {"revision": revision, "keys": keys, "warnings": [*log.texts, advice]}
     text = (
         f"Restored revision {revision}: {plural(keys, 'key')}.\n"
         f"Created {clean(data_dir)} for cluster {cluster_id:x}, with the revision raised by {bump}.\n{advice}"

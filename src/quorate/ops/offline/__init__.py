@@ -3,7 +3,7 @@
 Reading order:
 - Helpers: `files` (paths, opening the database), `contents` (the WAL and .snap files), `records` (checks of the `key`
   bucket).
-- Snapshots: `status`, `restore`, `hashkv`.
+- Snapshots: `status`, `restore` with `file_origin`, `hashkv`.
 - Verification: `findings` (the report), `database` (checks of the database), `verify`.
 - Other commands: `defrag`, `migrate`, `v2content` (`check v2store`), `legacy` (`backup` of etcd 3.5).
 - `recover/`: `quorate recover`, for a cluster that has lost quorum.

@@ -41,8 +41,11 @@ class _MetaPageWarnings(Log):
         self._report.add(NOTE, self._path, -1, f"{msg}: page {fields.get('page')}: {fields.get('error')}", advice)
 
 
-def check_database(report: VerifyReport, path: str, advice: str) -> int:
-    """Check a database; return its consistent index, -1 when it cannot be read. Raises OSError."""
+def check_database(report: VerifyReport, path: str, advice: str, history_advice: str = "") -> int:
+    """Check a database; return its consistent index, -1 when it cannot be read. Raises OSError.
+
+    `history_advice` replaces `advice` for a record that only does not fit its key's history.
+    """
     try:
         db = Db.open(report.disk, path, _MetaPageWarnings(report, path), read_only=True, wait=False)
     except BlockingIOError:
@@ -52,7 +55,7 @@ def check_database(report: VerifyReport, path: str, advice: str) -> int:
         report.add_error(error, path, advice)
         return -1
     try:
-        return _check(report, db, path, advice)
+        return _check(report, db, path, advice, history_advice or advice)
     except CorruptError as error:
         report.add_error(error, path, advice)
         return -1
@@ -60,7 +63,7 @@ def check_database(report: VerifyReport, path: str, advice: str) -> int:
         db.close()
 
 
-def _check(report: VerifyReport, db: Db, path: str, advice: str) -> int:
+def _check(report: VerifyReport, db: Db, path: str, advice: str, history_advice: str) -> int:
     count = 0
     for problem in db.check():
         count += 1
@@ -78,7 +81,7 @@ def _check(report: VerifyReport, db: Db, path: str, advice: str) -> int:
     for name, _ in tx.buckets():
         if name not in schema.BUCKETS:
             report.add(NOTE, path, -1, f"unknown bucket {name!r}", "leave it; etcd does not use this bucket")
-    _check_records(report, tx, path, advice)
+    _check_records(report, tx, path, advice, history_advice)
     try:
         index = schema.decode_u64(meta_value(tx, schema.CONSISTENT_INDEX))
     except ValueError:
@@ -87,7 +90,7 @@ def _check(report: VerifyReport, db: Db, path: str, advice: str) -> int:
     return index
 
 
-def _check_records(report: VerifyReport, tx: ReadTx, path: str, advice: str) -> None:
+def _check_records(report: VerifyReport, tx: ReadTx, path: str, advice: str, history_advice: str) -> None:
     tree = tx.bucket(schema.KEY)
     if tree is None:
         report.add(BAD, path, -1, "bucket key is missing", advice)
@@ -98,7 +101,7 @@ def _check_records(report: VerifyReport, tx: ReadTx, path: str, advice: str) -> 
         check.add(scan.keys, scan.values)
         problems = check.malformed + check.problems
         for problem in problems[found:]:
-            report.add(BAD, path, scan.base, problem, advice)
+            report.add(BAD, path, scan.base, problem, history_advice if problem in check.of_histories else advice)
         found = len(problems)
     if check.more:
         report.add(BAD, path, -1, f"{check.more} more invalid records are not listed", advice)

@@ -39,6 +39,7 @@ class RecordCheck:
         self.live: set[bytes] = set()
         self.malformed: list[str] = []
         self.problems: list[str] = []
+        self.of_histories: set[str] = set()  # the `problems` in which a record only does not fit its key's history
         self.leases: dict[bytes, int] = {}
         self.more = 0  # problems beyond PROBLEMS_MAX
         self.compacted = compacted  # the highest revision for which a compaction was scheduled
@@ -81,6 +82,11 @@ class RecordCheck:
         else:
             self.more += 1
 
+    def _note_history(self, text: str) -> None:
+        if len(self.problems) < PROBLEMS_MAX:
+            self.of_histories.add(text)
+        self._note(self.problems, text)
+
     def _order(self, key: bytes) -> None:
         main, sub = main_of(key), sub_of(key)
         if main > self.compacted and not self._converted:
@@ -113,7 +119,7 @@ class RecordCheck:
             if not self._tracks_keys:
                 return
             if main > self.compacted and not (before and before[1]):
-                self._note(self.problems, f"revision {_shown(key)}: deletes {name!r}, which does not exist")
+                self._note_history(f"revision {_shown(key)}: deletes {name!r}, which does not exist")
             self._histories[name] = (0, 0)
             self.live.discard(name)
             self.leases.pop(name, None)
@@ -127,7 +133,7 @@ class RecordCheck:
         is_converted = self._converted or (looks_converted and main <= self.compacted)
         if not is_converted and not self._follows(main, create, version, before):
             text = f"key {name!r} has version {version} (create_revision {create}), but {_previous(before)}"
-            self._note(self.problems, f"revision {_shown(key)}: {text}")
+            self._note_history(f"revision {_shown(key)}: {text}")
         self._histories[name] = (create, version)
         self.live.add(name)
         if lease:

@@ -3,6 +3,7 @@
     <data-dir>/member/snap/db                the snapshot's revisions, leases and users, with the new members
     <data-dir>/member/snap/<1>-<n>.snap      the membership at index n, where n is the number of members
     <data-dir>/member/wal/<0>-<0>.wal        the IDs, the n entries that add the members, and a snapshot record at n
+    <data-dir>/member/restored-from          where the data comes from, for the backup agent; etcd ignores it
 
 The member and the cluster get new IDs, derived from the peer URLs and the token, so that a restored member does not
 talk to the old cluster. Unlike in etcd, the token can include the restored state: see `for_file`. The directory is
@@ -20,18 +21,22 @@ from typing import Final
 from quorate.base.gotext import format_list
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.base.start_error import StartError
+from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json, parse_initial_cluster, parse_urls
 from quorate.membership.v2store import Membership, encode_v2store
+from quorate.membership.version import SERVER_VERSION, check_not_downgraded, parse_version, storage_steps
 from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
+from quorate.ops.offline.file_origin import FileOrigin, member_urls
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import ORIGIN, RESTORING
 from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.boot.initial_entries import first_entries
+from quorate.server.boot.stored_state import check_loads, view_of
 from quorate.server.boot.url_compare import Resolve, no_address
 from quorate.server.boot.wal import encode_metadata
 from quorate.storage import schema
@@ -80,7 +85,7 @@ class RestoreOptions:
     """Looks up hosts if `peer_urls` and `initial_cluster` spell this member's URLs differently."""
 
     origin: str = ""
-    """The history of a backup archive that the snapshot comes from. It is recorded in `member/restored-from`."""
+    """The history of a backup archive that the snapshot comes from. Empty: a `FileOrigin` is recorded instead."""
 
     @property
     def paths(self) -> Paths:
@@ -186,7 +191,14 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     if options.ids_from_file:
         token = for_state(options, found, options.bump_revision).initial_cluster_token
         cluster = Cluster.from_initial(log, parse_initial_cluster(options.initial_cluster), token)
-    last, states = _check(disk, paths.db, options.skip_hash_check, log)
+    with reading(disk, paths.db, log) as (db, tx):
+        states = all_free(db.meta.high_water)
+        raise_if_corrupt(db.check(states))
+        if found != digest:
+            _check_records(tx)
+        _check_versions(tx)
+        last, problem = _last_revision(tx), _load_problem(tx)
+        origin = options.origin or FileOrigin(member_urls(tx), cluster.cluster_id, options.ids_from_file).text()
     if options.bump_revision > _REVISION_MAX - last:
         raise BackupError(
             f"--bump-revision {options.bump_revision} is too large: the maximum here is {_REVISION_MAX - last}"
@@ -202,14 +214,15 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
         meta.put(schema.TERM, schema.encode_u64(_TERM))
 
     change(disk, paths.db, log, edit, states)
+    if problem:
+        _judge_problem(disk, options, paths.db, last, problem, log)
     disk.sync_dir(paths.snap)
     member = cluster.member_by_name(options.name)
     assert member is not None, options.name
     _write_wal_and_snap(disk, paths, cluster, member.id, log)
-    if options.origin:
-        with closing(disk.open(f"{paths.member}/{ORIGIN}", create=True)) as file:
-            file.write_at(f"{options.origin}\n".encode(), 0)
-            file.sync()
+    with closing(disk.open(f"{paths.member}/{ORIGIN}", create=True)) as file:
+        file.write_at(f"{origin}\n".encode(), 0)
+        file.sync()
     disk.sync_dir(paths.member)
     return cluster
 
@@ -254,16 +267,47 @@ def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[i
     return digest.digest()
 
 
-def _check(disk: Disk, path: str, hash_skipped: bool, log: Log) -> tuple[int, bytearray]:
-    """Check the pages, and the records too if the checksum was skipped. Return the last revision and the used pages."""
-    with reading(disk, path, log) as (db, tx):
-        states = all_free(db.meta.high_water)
-        raise_if_corrupt(db.check(states))
-        tree = tx.bucket(schema.KEY)
-        last = tree.last() if tree is not None else None
-        if hash_skipped:
-            _check_records(tx)
-        return main_of(last[0]) if last is not None and len(last[0]) >= 17 else 0, states
+def _last_revision(tx: ReadTx) -> int:
+    tree = tx.bucket(schema.KEY)
+    last = tree.last() if tree is not None else None
+    return main_of(last[0]) if last is not None and len(last[0]) >= 17 else 0
+
+
+def _check_versions(tx: ReadTx) -> None:
+    view = view_of(tx)
+    try:
+        if stored := view.get(schema.META, schema.STORAGE_VERSION):
+            storage_steps(parse_version(stored.decode("latin-1")), SERVER_VERSION)
+        if stored := view.get(schema.CLUSTER, schema.CLUSTER_VERSION):
+            check_not_downgraded(parse_version(stored.decode("latin-1")))
+    except ValueError as error:
+        advice = "if a newer etcd took it, restore it with that version's etcdutl"
+        raise BackupError(f"no member of this version would start from the snapshot: {error}; {advice}") from None
+
+
+def _load_problem(tx: ReadTx) -> str:
+    """Return why a member would refuse to start with this database, or "". A checksum covers only the transfer."""
+    try:
+        check_loads(tx)
+    except CorruptError as error:
+        return error.text
+    return ""
+
+
+def _judge_problem(disk: Disk, options: RestoreOptions, path: str, last: int, problem: str, log: Log) -> None:
+    """Refuse a database that did not load, unless the restore's compaction has removed the problem."""
+    if not options.mark_compacted:  # only to choose the advice; the database is deleted afterward
+        change(disk, path, log, lambda tx: bump_revision(tx, last, 1, NullLog()))
+    with reading(disk, path, log) as (_, tx):
+        if remaining := _load_problem(tx):
+            raise BackupError(f"the snapshot is corrupt, and no member would start: {remaining}; use another backup")
+    text = f"the snapshot has an inconsistent history: {problem}"
+    if not options.mark_compacted:
+        raise BackupError(
+            f"{text}. A member starts only if that history is compacted. Restore without --bump-revision, or give "
+            f"`etcdutl snapshot restore` --bump-revision={BUMP} --mark-compacted"
+        )
+    log.warn(CALLER, f"{text}. It is compacted now, but keys may be missing or outdated; check them")
 
 
 def _check_records(tx: ReadTx) -> None:

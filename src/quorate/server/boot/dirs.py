@@ -15,7 +15,7 @@ BACKUP_DIRECTORY: Final = "backup-directory-"
 """The start of the files in `member` that record which archive directories its backup agent has used."""
 
 ORIGIN: Final = "restored-from"
-"""The file in `member` that names the backup history from which the member was restored, if it was."""
+"""The file in `member` that names the backup history or describes the snapshot file of a restored member."""
 
 MEMBERSHIP_STATE: Final = "auto-membership"
 """The file in `member` in which --auto-membership keeps its decisions."""

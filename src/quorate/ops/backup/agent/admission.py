@@ -7,7 +7,8 @@ So neither continues it.
 The cluster is compared with the first of these histories:
 
     1. one whose data it has: from its address, or else a later one from another address
-    2. the one that it was restored from, if that is among the `contenders` at its address
+    2. the one that it was restored from, if that is among the `contenders` at its address; or, after a restore from
+       a snapshot file, the one whose place it has taken (see `_restored_in_place`)
     3. the latest one at its address (see `at_address`)
 
 After a compaction, a wrong cluster looks like the right one after a gap. So 1 needs the last archived change if
@@ -18,7 +19,7 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
 
     5. the history, or that of 3, is encrypted, and the agent has no recipient              REFUSE
     6. the history went on after the cluster was refused, or after it was restored          REFUSE
-    7. the cluster lacks the history's data, and was not restored from this archive         REFUSE
+    7. the cluster lacks its data, and was restored neither from this archive nor in place  REFUSE
     8. another cluster is writing to the history (see `is_own`, `_resumed_after`)           REFUSE
     9. the cluster has the history's data, and its member one of the addresses              CONTINUE
     10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
@@ -40,11 +41,12 @@ from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number
 from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies
-from quorate.ops.backup.records import Head, RefusedCluster
+from quorate.ops.backup.records import Head, RefusedCluster, address_of
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
+from quorate.ops.offline.file_origin import DEFAULT_PEER_URL, parse_file_origin
 from quorate.server.boot.dirs import ORIGIN
 
-ORIGIN_LENGTH_MAX: Final = 200
+ORIGIN_LENGTH_MAX: Final = 1 << 16
 RENEW_US: Final = REFUSAL_AGE_US // 3  # a cluster that keeps trying stays reported
 
 
@@ -55,8 +57,9 @@ class Applicant:
     position: Position
     fits: Mapping[str, Fit]  # by history
     refused: Mapping[str, RefusedCluster]  # by history: the last refusal of this process, which the store may lack
-    origin: str = ""  # see `succession.origin_text`
+    origin: str = ""  # see `succession.origin_text` and `FileOrigin`
     new_history: bool = False
+    places: Sequence[str] = ()  # the other addresses that its member may have had before a restore
 
 
 @dataclass(frozen=True)
@@ -72,12 +75,15 @@ def choose(histories: Sequence[ArchiveHistory], applicant: Applicant) -> Choice:
     """Decide as far as that is possible without watching the archive."""
     position = applicant.position
     own, origin = at_address(histories, position.address), applicant.origin.partition("\n")[0].strip()
-    last = next((each for each in contenders(own) if each.name == origin), latest(own))
+    replaced = _restored_in_place(histories, applicant)
+    last = replaced or next((each for each in contenders(own) if each.name == origin), latest(own))
     found = _history_with_same_data(histories, last, applicant)
     if original := next((each for each in _since(found or last, last) if _ran_concurrently(each, applicant)), None):
         objection = f"its history {original.name} went on while this cluster was running"
     elif found is not None:
         return Choice(found, has_data=True)
+    elif replaced is not None:
+        return Choice(replaced)
     elif origin not in [each.name for each in histories]:
         lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
         objection = applicant.fits[last.name].objection or lacks_proof
@@ -86,6 +92,23 @@ def choose(histories: Sequence[ArchiveHistory], applicant: Applicant) -> Choice:
     else:
         return Choice(last)
     return Choice(found or last) if applicant.new_history else Choice(original or last, objection=objection)
+
+
+def _restored_in_place(histories: Sequence[ArchiveHistory], applicant: Applicant) -> ArchiveHistory | None:
+    """Return the history that was written last, if the cluster was restored from a file to replace that one's.
+
+    The old cluster often runs on until the restored one starts, so the time of the restore does not reveal a drill.
+    """
+    position, origin, last = applicant.position, parse_file_origin(applicant.origin), latest(histories)
+    if origin is None or origin.cluster_id != position.cluster_id:
+        return None
+    same_id = [each for each in histories if history_cluster(each.name) == position.cluster_id]
+    archived = {address for each in histories for address in each.head.addresses}
+    is_in_place = any(address in last.head.addresses for address in (position.address, *applicant.places))
+    is_own_file = any(address_of(*urls) in archived for urls in origin.urls) or (origin.ids_from_file and same_id)
+    # A restore counts once. A cluster that has had a history and lacks its data was rolled back later.
+    is_unused = all(position.has_other_id(each.head.history_id) for each in same_id)
+    return last if is_in_place and is_own_file and is_unused else None
 
 
 def _history_with_same_data(
@@ -199,7 +222,7 @@ class Admission:
             if self._begun_us.get(each.name) not in (0, each.head.begun_us) or each.is_decided:
                 self._refused.pop(each.name, None)
             self._begun_us[each.name] = each.head.begun_us
-        applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history)
+        applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history, self._places())
         choice = choose(histories, applicant)
         if choice.has_data and (resumed := _resumed_after(choice.history, histories, position)) and is_written(resumed):
             choice = Choice(resumed)
@@ -218,6 +241,12 @@ class Admission:
         assert all(each.name != name for each in histories), "a new history has no objects"
         tip = Head(keep=seen.keep, steady_us=steady_us, clock_us=seen.clock_us)
         return name, replace(tip, addresses=position.addresses, replaces=history.name)
+
+    def _places(self) -> list[str]:
+        """A restore without member flags replaces the member's peer URL with the default one."""
+        settings = self._settings
+        peer_urls = (settings.peer_urls, [DEFAULT_PEER_URL]) if settings.client_urls else ()
+        return [address_of(each, settings.client_urls) for each in peer_urls]
 
     def _origin(self) -> str:
         if folder := self._settings.member_dir:

@@ -32,6 +32,9 @@ class AgentSettings:
     """Start a new history if the cluster does not continue one of the archive."""
     member_dir: str = ""
     """The `member` directory of the member that runs the agent. See `admission` for its file `restored-from`."""
+    peer_urls: list[str] = field(default_factory=list)
+    client_urls: list[str] = field(default_factory=list)
+    """The URLs in that member's flags. After a restore, the member list can have other peer URLs."""
     restore_if_empty: bool = False
     """That member would restore itself from the archive. See `directory`."""
     supervised: bool = False

@@ -143,21 +143,20 @@ RESTORE_SNAPSHOT = Procedure(
           snapshot will be lost.
           $ quorate utl verify backup.db
         {_MOVE_DATA_ASIDE}
-        - On each member, restore the snapshot and start the server. Use the same token on all members, and a new one
-          for every restore (`restored-2` next time). `--bump-revision` and `--mark-compacted` make watch clients read
-          all keys again instead of missing events. If the cluster has been restored since the snapshot, add another
-          1000000000 for each time. Expect a log line that says `restored snapshot`.
+        - On each member, restore the snapshot and start the server. If the cluster has been restored since the snapshot
+          was taken, or if `etcdutl` is upstream's, add `--bump-revision=1000000000 --mark-compacted` and a new
+          `--initial-cluster-token`, the same on all members. Raise that number by 1000000000 for each earlier restore
+          since the snapshot, or watch clients can miss events. Expect a log line that says `restored snapshot`.
           $ etcdutl snapshot restore backup.db --data-dir="$DATA_DIR" --name="$NAME" \
               --initial-cluster="$INITIAL_CLUSTER" --initial-advertise-peer-urls="$PEER_URL" \
-              --initial-cluster-token=restored-1 --bump-revision=1000000000 --mark-compacted \
               && chown -R --reference="$DATA_DIR" "$DATA_DIR" && start_member
         - When all members are started, check the cluster. Expect the keys of the snapshot, and `is healthy` for every
           member unless the snapshot contained an alarm. When the cluster works, delete the `.old-*` directories.
           $ wait_member
           $ etcdctl endpoint health
           $ etcdctl get "" --prefix --keys-only --limit=10
-        - If the cluster has a continuous backup, follow "Resume the backups". Until then no write is backed up, even if
-          the members have `--backup-url`.
+        - If the cluster has a continuous backup, follow "Resume the backups". Members with `--backup-url` normally
+          resume on their own, and need only its last step.
     """),
 )
 
@@ -273,7 +272,8 @@ TEST_PEER_NETWORK = Procedure(
           > done
         - Search the server log on both sides for the reason. Under systemd, use
           `journalctl -u etcd --since=-15min | grep -iE 'peer|rejected|tls'`. `cluster ID mismatch` means that
-          the members were started with different `--initial-cluster` lists or tokens.
+          the members were started with different `--initial-cluster` lists or tokens, or were restored from different
+          files or with different programs.
         - If the member list has a wrong peer URL, correct it from that member's machine. This requires quorum, so leave
           the disconnected member out of `$ETCDCTL_ENDPOINTS`.
           {_FIND_ID}
