@@ -13,7 +13,15 @@ from quorate import errors
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.kv.txn import is_serializable
-from quorate.server.shared.state import DIVERGED, ENABLING_AUTH, NO_QUORUM, NOT_COMPARED, OTHER_HISTORY, ServingState
+from quorate.server.shared.state import (
+    DIVERGED,
+    ENABLING_AUTH,
+    NO_QUORUM,
+    NOT_COMPARED,
+    OTHER_HISTORY,
+    PAUSED,
+    ServingState,
+)
 from quorate.wire.rpc import ServerCall
 
 _READS: Final[dict[bytes, Callable[[bytes], bool]]] = {
@@ -33,7 +41,11 @@ _SERVED: Final[dict[int, list[bytes]]] = {
     OTHER_HISTORY: [],
     DIVERGED: [b"/etcdserverpb.Maintenance/", b"/etcdserverpb.Auth/", b"/etcdserverpb.Cluster/", _QUORATE],
     NOT_COMPARED: [_STATUS],
-}
+    PAUSED: [
+        _STATUS, _QUORATE, b"/etcdserverpb.Maintenance/Snapshot", b"/etcdserverpb.Auth/Authenticate",
+        b"/etcdserverpb.Cluster/MemberList", b"/etcdserverpb.Cluster/MemberRemove",
+    ],
+}  # fmt: skip
 """By state: the prefixes of the paths that are served."""
 
 _SERVES_READS: Final = (NO_QUORUM, DIVERGED)  # these states also serve the serializable `_READS`

@@ -5,8 +5,8 @@
     Copy       the member has peers, and another process answers      record that, exit, and stay out until a person
                with its ID at its registered URLs                     acts, for example with --force-new-cluster
     Twin       a sole member may yield, and another process with      the same as for a copy
-               its IDs answers that it never yields, or that it may
-               yield too and has an earlier name
+               its IDs or registered URLs answers that it never
+               yields, or that it may too and has an earlier name
     Outdated   an entry of --initial-cluster once matched the         ignore the entry: `member update` came later
                member list, and only the list has changed since
     Move       a member's and a quorum's settings give it new URLs,   dial those; as the leader, update the member
@@ -51,9 +51,18 @@ def is_copy(process: PeerReport, registered: list[str], reports: Reports) -> boo
 
 
 def is_twin(own: PeerReport, other: PeerReport) -> bool:
-    """Return whether a report is from another running process with this member's IDs. Upstream etcd reports no ID."""
+    """Return whether a report is from another running process in this member's place. Upstream etcd reports no ID.
+
+    A restore derives the IDs from the peer URLs and the file, so twins from different files share only those URLs.
+    """
     same_ids = (other.cluster_id, other.member_id) == (own.cluster_id, own.member_id)
-    return other.phase == RUNNING and same_ids and other.token != own.token
+    urls = _registered_urls(own)
+    same_urls = bool(urls) and urls == _registered_urls(other)
+    return other.phase == RUNNING and (same_ids or same_urls) and other.token != own.token
+
+
+def _registered_urls(report: PeerReport) -> list[str]:
+    return next((sorted(each.peer_urls) for each in report.members if each.id == report.member_id), [])
 
 
 def must_yield(own: PeerReport, other: PeerReport) -> bool:

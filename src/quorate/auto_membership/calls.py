@@ -1,6 +1,7 @@
 """Exchanges reports over the peer port: POST /auto-membership, with a report as the request and as the response.
 
-A peer without the route is upstream etcd, or lacks the setting. Its report is built from etcd's GET /members.
+A GET has no report of the caller. A peer without the route is upstream etcd, or lacks the setting, which the caller's
+phase needs. Its report is built from etcd's GET /members.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,9 +14,10 @@ from quorate.base.units import SECOND
 from quorate.interfaces import Loop
 from quorate.membership.member import decode_members, parse_hex_id
 from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Reply, header_of, request_of
+from quorate.server.boot.join import REPORT_PATH
 from quorate.wire.web import Field, HttpReply, HttpRequest
 
-PATH: Final = "/auto-membership"
+PATH: Final = REPORT_PATH
 TIMEOUT_NS: Final = 2 * SECOND
 GATE_NS: Final = 1 * SECOND  # a start waits no longer for the first check for an original or a twin
 CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it was last heard of
@@ -61,13 +63,13 @@ def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: PeerReport, th
 
 def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[PeerReport], PeerReport | None]) -> None:
     """Respond to a request for PATH with the result of `answer` for the caller's report. None hides the route."""
-    if request.method != b"POST":
-        reply.error(405, "Method Not Allowed", [(b"Allow", b"POST")])
+    if request.method not in (b"GET", b"POST"):
+        reply.error(405, "Method Not Allowed", [(b"Allow", b"GET, POST")])
     elif len(request.body) > REPORT_BYTES_MAX:
         reply.error(413, f"a report may have at most {REPORT_BYTES_MAX} bytes")
     else:
         try:
-            caller = decode(PeerReport, request.body)
+            caller = decode(PeerReport, request.body) if request.method == b"POST" else PeerReport(RUNNING)
         except ValueError as error:
             reply.error(400, f"invalid report: {error}")
         else:

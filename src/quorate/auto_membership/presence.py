@@ -1,9 +1,9 @@
 """A running member's report, and its check of who answers at the members' addresses.
 
-Every member with peers asks its own registered URLs, with or without --auto-membership, because a copy of a data
-directory must not act under the ID of the original. The rest needs the setting: a member that has moved announces that,
-and those who hear of it dial the new addresses and, as the leader, correct the member list. A sole voter also
-looks for `twins`.
+Every member with peers asks its own registered URLs, because a copy of a data directory must not act under the ID of
+the original. Every member also runs an `inquiry` into lost data, and as a sole voter looks for `twins`. The rest needs
+--auto-membership: a member that has moved announces that, and the members that hear of it dial the new addresses and,
+as the leader, correct the member list.
 """
 
 from collections.abc import Callable
@@ -15,6 +15,7 @@ from quorate.auto_membership import addresses
 from quorate.auto_membership.admission import Admission
 from quorate.auto_membership.calls import GATE_NS, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import Listed, Reports, parse_listed
+from quorate.auto_membership.inquiry import Inquiry
 from quorate.auto_membership.report import RUNNING, PeerReport
 from quorate.auto_membership.state import StateFile
 from quorate.auto_membership.twins import Twins
@@ -25,7 +26,7 @@ from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.network import Network
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
-from quorate.server.history.quarantine import COPY, CopyError, Quarantine
+from quorate.server.history.quarantine import COPY, SECOND_CLUSTER, Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.state import STOPPED
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
@@ -84,7 +85,8 @@ class Presence(HttpHandler):
             RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id
         )
         self._own.token = server.loop.random_bits(63) + 1
-        self._twins = None if file is None else Twins(server, gate.dialer, self._own, self._listed, self._stay_out)
+        self._twins = Twins(server, gate.dialer, self._own, self._listed, partial(self._stay_out, COPY))
+        self._inquiry = Inquiry(server, components, gate.dialer, self._own, partial(self._stay_out, SECOND_CLUSTER))
         self._movers = Contacts(server.loop)
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
@@ -95,14 +97,12 @@ class Presence(HttpHandler):
         """Begin the rounds, which open the gate, and the admission of other members."""
         if self._admission is not None:
             self._admission.start()
+        self._inquiry.start()
         self._begin_after(self._server.node.raft.log.committed)
 
     def when_checked(self, then: Callable[[], None]) -> None:
         """Call back when the member may serve clients."""
-        if self._twins is None:
-            then()
-        else:
-            self._twins.when_checked(then)
+        self._twins.when_checked(then)
 
     def _begin_after(self, index: int) -> None:
         """Wait for the replay of the WAL, which can change the member list, as after --force-new-cluster."""
@@ -117,8 +117,7 @@ class Presence(HttpHandler):
             self._follow(self._decide_moves(self._file, {}))
         if self._registered() == self._own.peer_urls:
             server.loop.later(GATE_NS, self._gate.open)
-        if self._twins is not None:
-            self._twins.start()
+        self._twins.start()
         self._step()
 
     # -- The peer port
@@ -131,22 +130,21 @@ class Presence(HttpHandler):
         server = self._server
         if server.state.phase == STOPPED:  # a successor may have its files already
             return None
-        if self._admission is None or self._twins is None:
-            return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
         self._twins.asked_by(caller)
+        report = replace(self._inquiry.describe(self._report()), standing=self._twins.standing())
+        if self._admission is None:
+            return report if caller.phase == RUNNING else None
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
         note: str | None = "the cluster is moving to new addresses"
         if not self._abandoned():  # an original at an abandoned URL must not join the clones
             note = self._admission.part.run(self._admission.asked_by, caller)
         return replace(
-            self._report(),
+            report,
             note=f"{server.config.name} has had an internal error; see its log" if note is None else note,
-            members=server.cluster.member_list(),
             leading=server.raft.leading,
             ready=server.members.published,
             caller_removed=caller.member_id in server.cluster.removed,
-            standing=self._twins.standing(),
             shuns=self._own.rolling or bool(self._abandoned()),
             database_bytes=server.backend.size(),
         )
@@ -194,7 +192,7 @@ class Presence(HttpHandler):
         if all(url in reports for url in registered):
             if addresses.is_copy(self._own, registered, reports):
                 member_id = hex_id(self._own.member_id)
-                self._stay_out(f"another process answers as member {member_id} at {','.join(registered)}")
+                self._stay_out(COPY, f"another process answers as member {member_id} at {','.join(registered)}")
                 return
             pause_ns = CONFIRMED_NS if addresses.leads_to(self._own, registered, reports) else UNCONFIRMED_NS
             self._checked, self._due_ns = registered, self._server.loop.monotonic_ns() + pause_ns
@@ -210,13 +208,13 @@ class Presence(HttpHandler):
             self._gate.open()
             self._server.loop.later(STEP_NS, self._step)
 
-    def _stay_out(self, found: str) -> None:
+    def _stay_out(self, kind: str, found: str) -> None:
         try:
-            self._quarantine.write(COPY, found)
+            self._quarantine.write(kind, found)
         except OSError as error:
-            self._server.log.warn(CALLER, "failed to record that this member is a copy", error=str(error))
+            self._server.log.warn(CALLER, "failed to record that this member must stay out", error=str(error))
         self._server.raft.close()
-        self._server.loop.fatal(CopyError(self._quarantine.copy_advice(found)))
+        self._server.loop.fatal(self._quarantine.refusal(kind, found))
 
     # -- Moves
 

@@ -65,6 +65,13 @@ class PeerReport:
     ready: bool = False
     """Only a leader of the release a8f09e4a reads this, to promote a learner."""
 
+    has_leader: bool = False
+    revision: int = 0
+    """0 stands for upstream etcd, and for the releases up to 0.6.0."""
+
+    log: str = ""
+    """See `server.history.newcomer`."""
+
     caller_removed: bool = False
     database_bytes: int = 0
     moving: bool = False
@@ -74,10 +81,14 @@ class PeerReport:
     """Whether it knows that its move is a rolling one."""
 
     standing: str = KEEPS
-    """The default stands for the releases up to 0.4.0, and for a member without --auto-membership."""
+    """The default stands for the releases up to 0.4.0, and for upstream etcd."""
 
     shuns: bool = False
     """Only a leader of the release 0.2.0 reads this. It registers the URLs of a moved majority once all have set it."""
+
+    def as_member(self) -> Member:
+        """Return the sender as its own settings describe it."""
+        return Member(self.member_id, self.peer_urls, self.name)
 
 
 def encode(record: object) -> bytes:

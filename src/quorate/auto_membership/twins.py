@@ -1,4 +1,4 @@
-"""Looks for a running member's twins: other processes with its cluster ID and member ID. `addresses` has the rules.
+"""Looks for a running member's twins: other processes with its IDs or registered URLs. `addresses` has the rules.
 
 A sole voter asks the other URLs of its --initial-cluster. Any member asks back when such a twin calls, and then asks
 it until it is gone. Only a response makes a member yield, because a request may come from its own earlier process.
@@ -33,7 +33,7 @@ _CAUSE: Final = (
 )
 _CHOOSE: Final = (
     "if the twin does not stop, both accept writes as separate clusters: save a snapshot of each, choose "
-    "one, stop all the others, and only then empty them so that they join it"
+    "one, stop all the others, and only then add them to it as new members"
 )
 
 
@@ -118,7 +118,7 @@ class Twins:
         self._asking.remove(url)
         is_new = self._found.pop(url, None) is None
         if must_yield(own, other):
-            self._stay_out(f"{_describe(url, other)}, and this member has taken no writes ({_CAUSE})")
+            self._stay_out(f"{_describe(own, url, other)}, and this member has taken no writes ({_CAUSE})")
             return
         if is_twin(own, other):
             self._found[url] = other
@@ -130,7 +130,7 @@ class Twins:
         server.stats.twins = len({twin.token for twin in self._found.values()})
 
     def _warn(self) -> None:
-        server, found = self._server, "; ".join(_describe(*each) for each in sorted(self._found.items()))
+        server, found = self._server, "; ".join(_describe(self._own, *each) for each in sorted(self._found.items()))
         if self._throttle.allows(server.loop.monotonic_ns(), found):
             server.log.warn(CALLER, "this member has a twin", reason=found, advice=f"{_CHOOSE} ({_CAUSE})")
 
@@ -139,5 +139,7 @@ def _has_one_voter(members: list[Member]) -> bool:
     return sum(not member.is_learner for member in members) == 1
 
 
-def _describe(url: str, twin: PeerReport) -> str:
+def _describe(own: PeerReport, url: str, twin: PeerReport) -> str:
+    if twin.member_id != own.member_id:
+        return f"{twin.name} at {url} is registered at the same peer URL, but was restored from another file"
     return f"{twin.name} at {url} has the same cluster ID and member ID ({hex_id(twin.member_id)})"

@@ -90,7 +90,10 @@ class PeerHandler(PeerRoutes):
         if request.method != method:
             reply.error(405, "Method Not Allowed", [(b"Allow", method)])
             return False
-        refusal = self._network.identity.refusal(request.headers)
+        network = self._network
+        if network.on_stranger is not None and id_of(request.headers, FROM) not in network.server.cluster.members:
+            network.on_stranger(urls_of(request.headers))
+        refusal = network.identity.refusal(request.headers)
         if refusal:
             self._log_refusal(request.headers, refusal)
             reply.error(412, refusal, more)

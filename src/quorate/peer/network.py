@@ -106,6 +106,7 @@ class Network(PeerOwner):
         self.snapshots_received: dict[int, TransferStats] = {}
         self.flush_sockets: Callable[[], None] | None = None  # writes the queued output of the peer port's connections
         self.redirects: dict[int, list[str]] = {}  # by member: the URLs to dial instead of its registered ones
+        self.on_stranger: Callable[[list[str]], None] | None = None  # gets the URLs of a caller that is no member
         self._pool = ConnectionPool(loop, dialer)
         self._renewals = Renewals(loop, identity.member_id, self.peers, self._post_renewal)
         self._restore_mismatch = RestoreMismatch()

@@ -49,7 +49,9 @@ from quorate.server.consensus.raft_loop import RaftEvents, RaftLoop
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import Snapshots
 from quorate.server.consensus.transfer import Transfers
+from quorate.server.history.evidence import BOOTSTRAP_TERM
 from quorate.server.history.guard import HistoryGuard
+from quorate.server.history.newcomer import is_blank
 from quorate.server.kv.authorizer import Authorizer
 from quorate.server.kv.quota import Quota
 from quorate.server.logs.slow_log import SlowLog
@@ -158,6 +160,8 @@ class Server(RaftEvents):
 
         self.on_removed: Callable[[], None] | None = None  # called when this member was removed and should stop
         self.on_leader_change: Callable[[], None] | None = None
+        self._had_data = not is_blank(components.node.raft.log)
+        self._may_publish = False  # from `start` until it does
         self._ticks = 0
         self._tick_due_ns = 0
         self._ticked_ns = 0
@@ -216,11 +220,18 @@ class Server(RaftEvents):
             fields: dict[str, object] = {"election-ticks": self.config.election_ticks}
             self.log.info(_CALLER, "skip initial election tick advance", **fields)
         self.autopilot.start()
-        self.members.publish()
+        self._may_publish = True
+        self._publish_with_data()
         now_ns = self._ticked_ns = self.loop.monotonic_ns()
         # Offset the ticks randomly, or members that start together would tie in their elections.
         self._tick_due_ns = now_ns + self.loop.random_bits(32) % self.config.tick_ns
         self.loop.later(self._tick_due_ns - now_ns, self._tick)
+
+    def _publish_with_data(self) -> None:
+        """Publish unless the stored log is blank. Peers then take a blank log under this ID for a lost disk."""
+        if self.applier.applied_term > BOOTSTRAP_TERM or self._had_data:
+            self._may_publish = False
+            self.members.publish()
 
     def _advance(self) -> None:
         """Bring the first election forward once two peers are connected and there is no leader (etcd: adjustTicks).
@@ -412,12 +423,16 @@ class Server(RaftEvents):
             self.access.applied(self.applier.applied_index)
         if self.history.searching:
             self.history.search()
+        if self._may_publish:
+            self._publish_with_data()
         self.snapshots.applied()
         if self._drain_until_ns > 0:
             self.loop.soon(self._maybe_stop)
 
     def restored(self) -> None:
         self._notes.pause()
+        if self._may_publish:
+            self._publish_with_data()
         self.members.restored()
         self.autopilot.agent.status.restored()
 

@@ -9,14 +9,14 @@ import pytest
 from quorate.cli.quorate.recover.text import rejoin_commands
 from quorate.membership.member import Member
 from quorate.ops.doctor.checks import run_checks
-from quorate.server.boot.join import _replace_command
+from quorate.server.history.newcomer import replace_command
 from tests.e2e.ops.faults import add_learner
 from tests.support.doctor import healthy
 from tests.support.node import Node
 
 
 def of_join(name):
-    return _replace_command(Member(1, ["http://127.0.0.1:2380"], name))
+    return replace_command(Member(1, ["http://127.0.0.1:2380"], name))
 
 
 def of_history_guard(name):

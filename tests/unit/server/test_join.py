@@ -12,7 +12,8 @@ from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id, member_json
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.initial_cluster import warn_of_stale_peer_urls
-from quorate.server.boot.join import Answer, PeerProbe, RunningCluster, join, join_if_added
+from quorate.server.boot.join import Answer, PeerProbe, join, join_if_added
+from quorate.server.history.newcomer import Newcomer, RunningCluster
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import SimDisk
 from tests.support.fakes.loop import FakeLoop
@@ -60,7 +61,7 @@ def test_joining_member_does_not_take_its_id_from_a_lagging_peer(first: str, lag
     initial = Cluster(NullLog(), 1)
     for number, name in enumerate(URLS, 100):
         initial.members[number] = Member(number, [URLS[name]], name)
-    joined = join(initial, 102, FakePeers({first: {"id": 4}, other: lagging}), NullLog())
+    joined = join(initial, 102, FakePeers({first: {"id": 4}, other: lagging}), NullLog(), Newcomer())
     assert {member.name: member.id for member in joined.member_list()} == {"a": 1, "b": 2, "c": 4}
 
 
@@ -115,7 +116,7 @@ class Warnings(NullLog):
 
 @pytest.mark.parametrize("responses", [{}, {"a": same()}, {"a": same(A)}, {"a": same(started(A), started(B), C)}])
 def test_initial_member_bootstraps_without_waiting(responses: dict[str, RunningCluster]) -> None:
-    assert join_if_added(INITIAL, C.id, ScriptedPeers(responses), NullLog()) is None
+    assert join_if_added(INITIAL, C.id, ScriptedPeers(responses), NullLog(), Newcomer()) is None
 
 
 @pytest.mark.parametrize(
@@ -128,7 +129,7 @@ def test_initial_member_bootstraps_without_waiting(responses: dict[str, RunningC
 )
 def test_new_member_waits_until_it_is_added_even_if_the_peer_restarts(running: RunningCluster, reason: str) -> None:
     log, added = Warnings(), RunningCluster(running.cluster_id, [started(A), ADDED])
-    joined = join_if_added(INITIAL, C.id, ScriptedPeers({"a": running}, {}, {"a": added}), log)
+    joined = join_if_added(INITIAL, C.id, ScriptedPeers({"a": running}, {}, {"a": added}), log, Newcomer())
     assert joined is not None
     assert (joined.cluster_id, set(joined.members)) == (running.cluster_id, {A.id, ADDED.id})
     assert log.text.count(reason) == 1
@@ -136,7 +137,7 @@ def test_new_member_waits_until_it_is_added_even_if_the_peer_restarts(running: R
 
 def test_waiting_member_bootstraps_once_the_peer_reports_the_expected_cluster() -> None:
     peers = ScriptedPeers({"a": foreign(A)}, {"a": same(A, B, C)})
-    assert join_if_added(INITIAL, C.id, peers, NullLog()) is None
+    assert join_if_added(INITIAL, C.id, peers, NullLog(), Newcomer()) is None
     assert len(peers.rounds) == 1
 
 
@@ -144,7 +145,7 @@ def test_waiting_member_bootstraps_once_the_peer_reports_the_expected_cluster() 
 def test_emptied_member_is_refused_even_if_a_lagging_peer_lists_it_as_not_started(own: Member) -> None:
     log, peers = Warnings(), ScriptedPeers({"a": same(A, B, own), "b": same(A, B, started(own))})
     with pytest.raises(StartError, match=f"^member {own.id:x} has already been bootstrapped$"):
-        join_if_added(INITIAL, C.id, peers, log)
+        join_if_added(INITIAL, C.id, peers, log, Newcomer())
     assert "quorate member replace c --peer-urls=http://c:2380" in log.text
 
 
@@ -158,10 +159,13 @@ def test_added_member_with_the_state_new_writes_no_initial_entries_even_after_a_
 
 
 def test_existing_accepts_a_longer_list_only_if_this_member_was_added() -> None:
-    assert set(join(INITIAL, C.id, ScriptedPeers({"a": foreign(A, ADDED)}), NullLog()).members) == {A.id, ADDED.id}
+    assert set(join(INITIAL, C.id, ScriptedPeers({"a": foreign(A, ADDED)}), NullLog(), Newcomer()).members) == {
+        A.id,
+        ADDED.id,
+    }
     for members in ([A, B], [A, B, ADDED, Member(5, ["http://d:2380"])]):
         with pytest.raises(StartError, match="member count is unequal"):
-            join(INITIAL, C.id, ScriptedPeers({"a": foreign(*members)}), NullLog())
+            join(INITIAL, C.id, ScriptedPeers({"a": foreign(*members)}), NullLog(), Newcomer())
 
 
 def cluster_of(own: Member, *others: Member) -> Cluster:

@@ -73,6 +73,7 @@ from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.stuck_index import refuse_stuck_index
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
+from quorate.server.history.newcomer import Newcomer, Trust
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.components import ServerComponents
@@ -142,6 +143,7 @@ class Bootstrap:
     ) -> None:
         self.probe = probe or PeerProbe()
         self.first_peers: dict[int, list[str]] = {}
+        self.newcomer = Newcomer(options.assigned is not None)  # automatic membership never reuses an ID
         self.loop = loop
         self.disk = disk
         self.log = log
@@ -231,8 +233,8 @@ class Bootstrap:
         )
         initial = self._cluster_of(urls)
         if not options.new_cluster:
-            return join(initial, self._local_id(initial), self.probe, self.log)
-        if (joined := join_if_added(initial, self._local_id(initial), self.probe, self.log)) is not None:
+            return join(initial, self._local_id(initial), self.probe, self.log, self.newcomer)
+        if (joined := join_if_added(initial, self._local_id(initial), self.probe, self.log, self.newcomer)) is not None:
             self.options = replace(options, new_cluster=False)
             return joined
         if options.registry is not None:
@@ -578,6 +580,8 @@ class Bootstrap:
             alarms=alarms,
             transport=Transport(),
             first_peers=self.first_peers,
+            is_new=self.newcomer.trust == Trust.TRUSTED,
+            fellow_id=self.newcomer.fellow_id,
         )
 
 

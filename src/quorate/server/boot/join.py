@@ -1,7 +1,8 @@
 """The requests that a member without data sends to its peers before it starts.
 
-- New cluster: no peer may list this member as already started. If one does, the member has lost its data and could vote
-  twice. Unlike in etcd, the member joins a cluster that has added it, and waits while a peer runs a cluster without it.
+- A member that a peer lists as started has lost its data. `history.newcomer` decides whether it may start.
+- New cluster: unlike in etcd, the member joins a cluster that has added it, and waits while a peer runs one without
+  it.
 - Running cluster (`--initial-cluster-state existing`): the peers report the cluster ID and the members. Each member
   must match one entry of the initial cluster, by peer URLs or by their resolved addresses, and that entry takes its ID.
   Unlike in etcd, further entries are ignored. The versions must also be compatible.
@@ -13,24 +14,36 @@ Source: etcd server/etcdserver/{bootstrap,cluster_util}.go and api/membership/cl
 """
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
-from quorate.base.shell import shell_word
 from quorate.base.start_error import StartError
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, decode_members, hex_id, parse_hex_id
+from quorate.membership.member import Member, decode_members, hex_id, member_from_fields, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION, SERVER_VERSION, Version, parse_version
 from quorate.server.boot.url_compare import Resolve, difference, no_address
+from quorate.server.history.newcomer import (
+    EmptiedError,
+    Newcomer,
+    RunningCluster,
+    Trust,
+    emptied_advice,
+    only_fellow,
+    replace_command,
+    started_ids,
+    witnesses,
+)
 
 NEW_LIMIT_NS: Final = 1 * SECOND
 EXISTING_LIMIT_NS: Final = 10 * SECOND
 RETRY_NS: Final = 1 * SECOND
 RETRIES_PER_WARNING: Final = 30
+BUSY_RETRIES: Final = 15  # a leader without quorum steps down within two election timeouts
 RESOLVE_LIMIT_NS: Final = 30 * SECOND
+REPORT_PATH: Final = "/auto-membership"  # see `auto_membership.report`
 
 _CALLER: Final = "etcdserver/cluster_util.go"
 _CLUSTER_ID: Final = "x-etcd-cluster-id"
@@ -101,15 +114,6 @@ class Registry:
         raise NotImplementedError
 
 
-@dataclass
-class RunningCluster:
-    """A cluster as one of its members describes it."""
-
-    cluster_id: int
-    members: list[Member]
-    peer_url: str = ""  # of the member that responded
-
-
 def _other_urls(initial: Cluster, local_id: int) -> list[str]:
     return sorted(url for member in initial.member_list() if member.id != local_id for url in member.peer_urls)
 
@@ -147,7 +151,7 @@ def _newest(reported: list[RunningCluster], own_urls: list[str]) -> RunningClust
     return reported[0]
 
 
-def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster | None:
+def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, newcomer: Newcomer) -> Cluster | None:
     """Return the running cluster that has added this member, or None if it may bootstrap `initial`. Raises StartError.
 
     Blocks while a peer runs a cluster without this member. A peer that stops responding still counts, because its
@@ -160,15 +164,21 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -
         if (running := _added_to(reported, own)) is not None:
             text = "joining the running cluster that has added this member; ignoring --initial-cluster-state=new"
             log.info(_CALLER, text, **{"cluster-id": hex_id(running.cluster_id)})
+            newcomer.trust = Trust.TRUSTED
             return _assign_ids(initial, local_id, running, probe, log)
-        _check_not_bootstrapped([each for each in reported if each.cluster_id == initial.cluster_id], own, log)
+        same = [each for each in reported if each.cluster_id == initial.cluster_id]
+        if started_id := _started_id(same, own):
+            _judge(replace(own, id=started_id), same, probe, log, newcomer)
+            running = next(each for each in same if only_fellow(each.members, started_id))
+            return _assign_ids(initial, local_id, running, probe, log)
         obstacles |= {each.peer_url: _obstacle(each, initial.cluster_id, local_id) for each in reported}
         reason = "; ".join(filter(None, obstacles.values()))
         if not reason:
+            newcomer.hear(local_id, same)
             break
         if attempt % RETRIES_PER_WARNING == 0:
             advice = (
-                f"To join that cluster, run `{_replace_command(own)}`. To form a new cluster, correct "
+                f"To join that cluster, run `{replace_command(own)}`. To form a new cluster, correct "
                 "--initial-cluster and --initial-cluster-token or stop that peer, and restart this member"
             )
             log.warn(_CALLER, "waiting to be added to the cluster that a peer runs", reason=reason, advice=advice)
@@ -186,20 +196,46 @@ def _added_to(reported: list[RunningCluster], own: Member) -> RunningCluster | N
 
     An added member has no name until it starts, whereas an initial member has one from the beginning.
     """
-    started = {member.id for running in reported for member in running.members if member.client_urls}
+    started = {each for running in reported for each in started_ids(running.members)}
     for running in reported:
         if any(not each.name and each.id not in started and _has_same_urls(each, own) for each in running.members):
             return running
     return None
 
 
-def _check_not_bootstrapped(reported: list[RunningCluster], own: Member, log: Log) -> None:
-    """Raise StartError if a peer lists this member as started, under its initial ID or that of a replacement."""
-    for member in (each for running in reported for each in running.members):
-        if member.client_urls and (member.id == own.id or _has_same_urls(member, own)):
-            advice = f"Check --data-dir. If the data is lost, run `{_replace_command(own)}` and start this member again"
-            log.warn(_CALLER, "this member has run before, but its data directory is empty", advice=advice)
-            raise StartError(f"member {hex_id(member.id)} has already been bootstrapped")
+def _started_id(reported: list[RunningCluster], own: Member) -> int:
+    """Return the ID under which a peer lists this member as started: its initial ID or that of a replacement. Or 0."""
+    started = [each for running in reported for each in running.members if each.client_urls]
+    return next((each.id for each in started if each.id == own.id or _has_same_urls(each, own)), 0)
+
+
+def _judge(own: Member, reported: list[RunningCluster], probe: PeerProbe, log: Log, newcomer: Newcomer) -> None:
+    """Let `newcomer` hear the responses about `own.id`. Raises EmptiedError if the member has lost its data."""
+    knowing = witnesses(own.id, reported)
+    pairs = [each.peer_url for each in knowing if only_fellow(each.members, own.id)]
+    for _ in range(BUSY_RETRIES):
+        answers = zip(pairs, probe.get(pairs, REPORT_PATH, EXISTING_LIMIT_NS), strict=True)
+        newcomer.hear(own.id, [each for url, answer in answers if (each := _report(url, answer))] + reported)
+        if not knowing or newcomer.trust != Trust.DOUBTED or not probe.pause(RETRY_NS):
+            break
+    if newcomer.trust == Trust.REJOINING:
+        log.warn(_CALLER, "this member has lost its data; rejoining, because the only other voter has every write")
+    elif knowing:
+        advice = emptied_advice(own, knowing[0])
+        log.warn(_CALLER, "this member has run before, but its data directory is empty", advice=advice)
+        raise EmptiedError(own.id)
+
+
+def _report(url: str, answer: Answer | None) -> RunningCluster | None:
+    """Return what a response to REPORT_PATH says. Upstream etcd has no such route."""
+    if answer is None or answer.status != 200:
+        return None
+    try:
+        fields = json.loads(answer.body)
+        members = [member_from_fields(each)[0] for each in fields["members"]]
+        return RunningCluster(fields["cluster_id"], members, url, fields["member_id"], fields["log"])
+    except ValueError, KeyError, TypeError:
+        return None
 
 
 def _obstacle(running: RunningCluster, cluster_id: int, local_id: int) -> str:
@@ -213,17 +249,20 @@ def _obstacle(running: RunningCluster, cluster_id: int, local_id: int) -> str:
     return ""
 
 
-def _replace_command(own: Member) -> str:
-    return f"quorate member replace {shell_word(own.name)} --peer-urls={shell_word(','.join(own.peer_urls))}"
-
-
-def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster:
+def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, newcomer: Newcomer) -> Cluster:
     """Return the initial cluster with the IDs of the running cluster. Raises StartError."""
     reported = _ask(probe, _other_urls(initial, local_id), EXISTING_LIMIT_NS, log)
     if not reported or not reported[0].members:
         reason = "could not retrieve cluster information from the given URLs"
         raise StartError(f"cannot fetch cluster info from peer urls: {reason}")
-    return _assign_ids(initial, local_id, _newest(reported, initial.members[local_id].peer_urls), probe, log)
+    own = initial.members[local_id]
+    running = _newest(reported, own.peer_urls)
+    same = [each for each in reported if each.cluster_id == running.cluster_id]
+    joined = _assign_ids(initial, local_id, running, probe, log)
+    assigned = joined.member_by_name(own.name)
+    assert assigned is not None, own.name
+    _judge(assigned, same, probe, log, newcomer)
+    return joined
 
 
 def _assign_ids(initial: Cluster, local_id: int, running: RunningCluster, probe: PeerProbe, log: Log) -> Cluster:
@@ -252,7 +291,11 @@ def _assign_ids(initial: Cluster, local_id: int, running: RunningCluster, probe:
         named.is_learner = member.is_learner
         joined.members[member.id] = named
     if joined.member_by_name(own.name) is None:
-        log.warn(_CALLER, "this member has not been added to the cluster", advice=f"Run `{_replace_command(own)}`")
+        log.warn(
+            _CALLER,
+            "this member has not been added to the cluster",
+            advice=f"Run `{replace_command(own)}`",
+        )
         raise StartError(unequal)
     _check_versions(joined, probe, log, own.name)
     return joined

@@ -2,5 +2,5 @@
 
 Reading order: `evidence` has the decisions as pure functions, `guard` applies them to a running member, `id_file`
 stores the history ID, and `old_database` keeps a copy of the database before a doubtful snapshot replaces it.
-`quarantine` stores other findings that keep a member out.
+`newcomer` keeps a member that has lost its data from voting. `quarantine` stores other findings that keep a member out.
 """

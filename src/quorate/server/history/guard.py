@@ -30,6 +30,7 @@ from quorate.server.history.evidence import (
 from quorate.server.history.id_file import IdFile
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.state import OTHER_HISTORY
+from quorate.storage.snapfile import FOUNDED_FILE
 
 LEADING_ELECTIONS: Final = 4  # a leader without quorum steps down within two election timeouts
 LOG_AGAIN_ELECTIONS: Final = 60
@@ -50,11 +51,15 @@ class HistoryGuard:
         self._log = components.log
         self._raft = components.node.raft
         cluster_id = components.cluster.cluster_id
-        self._file = IdFile(components.disk, components.config.snap_dir, cluster_id, components.member_id)
+        disk, snap_dir = components.disk, components.config.snap_dir
+        self._file = IdFile(disk, snap_dir, cluster_id, components.member_id)
+        self._founded_file = IdFile(disk, snap_dir, cluster_id, components.member_id, FOUNDED_FILE)
+        self._founded_id = self._founded_file.read()
         self.id = self._file.read()
         self.foreign: dict[int, str] = {}  # the peers of another history, each with the proof
         self.snapshot_id = ""  # of the sender of the latest snapshot
         self.on_id: Callable[[], None] | None = None  # called when `id` has changed
+        self.gate: Callable[[Message], bool] | None = None  # may refuse a message before the rules of this class
         self._waiting: list[Callable[[], None]] | None = None  # for the latest write of the file, while it runs
         self._peer_ids: dict[int, str] = {}
         self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
@@ -63,6 +68,7 @@ class HistoryGuard:
         self._unanimous_since = (0, 0)  # the tick, and the commit index then, since which no member has had an ID
         self._searched = self._raft.log.first_index() - 1
         self.searching = self._raft.log.term(self._searched) <= BOOTSTRAP_TERM  # the log will provide the ID
+        self._has_whole_log = self._searched == 0  # a restore begins with a snapshot, also for members that join later
 
     # -- This member's ID
 
@@ -74,7 +80,14 @@ class HistoryGuard:
             self._searched += 1
             found = id_of(log.slice(self._searched, self._searched + 1, NO_LIMIT)[0])
         self.searching = not found
+        if found and self._has_whole_log and found != self._founded_id:
+            self._founded_id = found
+            self._components.loop.work(partial(self._founded_file.write, found), partial(self._written, []))
         self._set_id(found)
+
+    def is_founded(self) -> bool:
+        """Return whether this member knows that its history began empty, and not with a restore."""
+        return self._has_whole_log if self.searching else self.id != "" and self.id == self._founded_id
 
     def check_unrecorded(self, without_id: list[int]) -> None:
         """Take the ID UNRECORDED if this member leads, and all others have caught up and report that they have no ID.
@@ -174,6 +187,8 @@ class HistoryGuard:
     def admits(self, message: Message) -> bool:
         """Return whether a peer's message may reach Raft."""
         kind = message.type
+        if self.gate is not None and not self.gate(message):
+            return False
         if self.foreign and message.frm in self.foreign:
             if kind == MSG_HEARTBEAT:
                 self._heartbeat_ticks = self._components.config.election_ticks

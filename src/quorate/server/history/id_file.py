@@ -2,6 +2,8 @@
 
 It is beside the database, so that a restore which replaces only `snap` and `wal` removes it. Upstream etcd ignores it.
 If it is missing, corrupt or another member's, the history ID is unknown.
+
+`member/snap/founded` has the same format. It names the history if this member has seen that it began empty.
 """
 
 import zlib
@@ -24,8 +26,8 @@ def read_owner(disk: Disk, snap_dir: str) -> tuple[int, int, str]:
 class IdFile:
     """One member's file. The methods block."""
 
-    def __init__(self, disk: Disk, snap_dir: str, cluster_id: int, member_id: int) -> None:
-        self.path = f"{snap_dir}/{HISTORY_FILE}"
+    def __init__(self, disk: Disk, snap_dir: str, cluster_id: int, member_id: int, name: str = HISTORY_FILE) -> None:
+        self.path = f"{snap_dir}/{name}"
         self._disk = disk
         self._directory = snap_dir
         self._owner = f"{cluster_id:x} {member_id:x}".encode()

@@ -15,14 +15,21 @@ COPY: Final = "copy"  # another process has answered under this member's ID, at 
 REVERTED: Final = "reverted"  # the log lacks entries that were acknowledged under this member's ID
 DIVERGED: Final = "diverged"  # the keys differ from those of a quorum
 NEW: Final = "new"  # the keys were received from members that may not agree with each other
+SECOND_CLUSTER: Final = "second-cluster"  # it was founded empty, beside an earlier cluster that has a leader
 
-_KINDS: Final = (COPY, REVERTED, DIVERGED, NEW)
+_KINDS: Final = (COPY, REVERTED, DIVERGED, NEW, SECOND_CLUSTER)
 
 
 class CopyError(StartError):
     """The member must stay out of its cluster, because its data directory is a copy."""
 
     headline = "the data directory is a copy of a running member's; stopping the member"
+
+
+class SecondClusterError(StartError):
+    """The member must stay out, because it has founded an empty cluster beside its own."""
+
+    headline = "this member has founded a second cluster beside its own; stopping the member"
 
 
 class Quarantine:
@@ -49,11 +56,18 @@ class Quarantine:
             f"acknowledged: then stop the other for good, and delete {self.path}"
         )
 
+    def refusal(self, kind: str, found: str) -> StartError:
+        """Return the error for a finding of the kind COPY or SECOND_CLUSTER."""
+        if kind == COPY:
+            return CopyError(self.copy_advice(found))
+        instead = f"To continue with this member's data instead, stop the earlier cluster, and delete {self.path}"
+        return SecondClusterError(f"{found}. {instead}")
+
     def check_copy(self, force_new_cluster: bool) -> None:
-        """Raise CopyError if the finding is COPY. With --force-new-cluster, the bootstrap decides instead."""
+        """Raise StartError if a finding keeps the member out. The bootstrap decides about a forced copy."""
         kind, found = self.read()
-        if kind == COPY and not force_new_cluster:
-            raise CopyError(self.copy_advice(found))
+        if kind == SECOND_CLUSTER or (kind == COPY and not force_new_cluster):
+            raise self.refusal(kind, found)
 
     def write(self, kind: str, reason: str) -> None:
         """Replace the finding atomically and durably, or remove it if `kind` is ""."""

@@ -49,6 +49,12 @@ class ServerComponents:
     first_peers: dict[int, list[str]] = field(default_factory=dict)
     """Peer URLs by member ID, including this member's. Set on a first start, before the Raft log provides them."""
 
+    is_new: bool = False
+    """Whether a first start has found that this member's ID is unused. See `history.newcomer`."""
+
+    fellow_id: int = 0
+    """The other of two voters, if a first start has found that this member has lost its data, and may rejoin it."""
+
     stats: ServerStats = field(default_factory=ServerStats)
     ticks: Ticks = field(default_factory=Ticks)
     state: ServingState = field(default_factory=ServingState)

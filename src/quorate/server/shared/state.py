@@ -27,6 +27,7 @@ STOPPED: Final = 10  # every later event is ignored
 OTHER_HISTORY: Final = 11  # set by `history.guard`
 DIVERGED: Final = 12  # set by autopilot
 NOT_COMPARED: Final = 13  # likewise
+PAUSED: Final = 14  # set by `auto_membership.inquiry`
 
 PHASES: Final = [
     "WAITING", "STARTING", "ENABLING_AUTH", "NO_QUORUM", "SERVING",
@@ -51,7 +52,7 @@ TRANSITIONS: Final[dict[int, list[int]]] = {
 }
 """The phases that may follow each phase. `cluster.readiness` leads up to SERVING, and `member.assembly` from there."""
 
-_PRECEDENCE: Final = [OTHER_HISTORY, FILES_GONE, DIVERGED, NOT_COMPARED]
+_PRECEDENCE: Final = [OTHER_HISTORY, FILES_GONE, PAUSED, DIVERGED, NOT_COMPARED]
 
 NAMES: Final = {
     WAITING: "starting",
@@ -68,6 +69,7 @@ NAMES: Final = {
     OTHER_HISTORY: "other_history",
     DIVERGED: "diverged",
     NOT_COMPARED: "not_compared",
+    PAUSED: "paused",
 }
 """What operators see."""
 

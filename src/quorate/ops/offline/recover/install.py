@@ -50,7 +50,7 @@ from quorate.storage.wal_record import (
 
 _SCRATCH: Final = "recover.tmp"
 _SNAP_SUFFIXES: Final = (".snap", ".snap.db")
-_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, snapfile.QUARANTINE_FILE)
+_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, snapfile.FOUNDED_FILE, snapfile.QUARANTINE_FILE)
 
 
 @dataclass(frozen=True)
