@@ -79,7 +79,6 @@ class Observer:
         self.leaders: dict[int, str] = {}
         self.entries: dict[tuple[int, int], tuple[int, int]] = {}  # (index, term): (CRC of it, term of the one before)
         self.appended: dict[tuple[int, int], int] = {}  # when it was first seen in a log
-        self.backlogs: list[tuple[int, range]] = []  # when a leader had not yet applied these committed entries
         self.committed: list[tuple[int, int]] = [(0, 0)]  # by index: (term, CRC)
         self.commit = 0
         self.durable_checks = 0
@@ -165,8 +164,6 @@ class Observer:
         if commit < seen.commit:
             raise Violation(f"{node.name}: commit index went from {seen.commit} to {commit}")
         seen.commit = commit
-        if server.raft.leading and server.applier.applied_index < commit:
-            self.backlogs.append((self._environment.clock.now_ns, range(server.applier.applied_index + 1, commit + 1)))
         if server.applier.applied_index != seen.applied:
             self._note_applied(node)
         if commit > self.commit:

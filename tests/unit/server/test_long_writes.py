@@ -177,8 +177,41 @@ def test_watchers_receive_all_events_of_a_long_write_in_one_response(early: bool
     assert sum(len(call[2]) for call in past.calls) == 2 * KEYS
 
 
-def test_renewal_during_lease_revocation_returns_ttl_0_after_the_revocation() -> None:
-    node = filled(lease=7, fast_keep_alive=False)
+def test_only_a_lease_whose_revocation_is_unapplied_waits_for_its_renewal() -> None:
+    node = filled(part=1)
+    server, renewals = node.server, {}
+    for lease_id in (7, 8):
+        node.grant(lease_id, 100)
+
+    def renew() -> None:
+        for lease_id in (7, 8):
+            server.leasing.renew(lease_id, lambda ttl, _error, lease_id=lease_id: renewals.update({lease_id: ttl}))
+
+    begin(node, DeleteRangeRequest(key=b"k", range_end=b"l"))
+    committed = server.raft.committed_index
+    renew()
+    assert renewals == {7: 100, 8: 100}
+    renewals.clear()
+    request = LeaseRevokeRequest(ID=7)
+    server.leasing.revoke(request, request.SerializeToString(), Answer())
+    node.loop.run_until(lambda: server.raft.committed_index > committed)
+    assert server.applier.applied_index < committed
+    renew()
+    assert renewals == {8: 100}
+    node.loop.run_until(lambda: 7 in renewals)
+    assert renewals[7] == 0
+
+    node.grant(7, 50)  # the earlier revocation does not delay a new lease with the same ID
+    for number in range(KEYS):
+        node.put(b"k%03d" % number, b"")
+    begin(node, DeleteRangeRequest(key=b"k", range_end=b"l"))
+    renew()
+    assert renewals[7] == 50
+
+
+@pytest.mark.parametrize("fast_keep_alive", [False, True])
+def test_renewal_during_lease_revocation_returns_ttl_0_after_the_revocation(fast_keep_alive: bool) -> None:
+    node = filled(lease=7, fast_keep_alive=fast_keep_alive)
     answer = begin(node, LeaseRevokeRequest(ID=7))
     renewals: list[tuple[int, RpcError | None]] = []
     node.server.leasing.renew(7, lambda ttl, error: renewals.append((ttl, error)))

@@ -28,6 +28,7 @@ from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, Lease
 from quorate.sched.scheduler import CONSENSUS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
+from quorate.server.cluster.revoked_leases import RevokedLeases
 from quorate.server.consensus.leader_requests import RETRY_NS, Counts, LeaderRequest, LeaderRequests
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
@@ -83,6 +84,7 @@ class Leasing:
         self._ended: dict[int, list[_Renewal]] = {}  # renewals of expired leases, waiting for the revocation
         self._to_revoke: list[int] = []  # expired leases; the last one is revoked next
         self._revoking = 0
+        self._revoked = RevokedLeases()
         self._in_revoke = False
         self._ticks = 0
         self._scan_ticks = max(1, SCAN_NS // components.config.tick_ns)
@@ -305,10 +307,13 @@ class Leasing:
         return self._loop.monotonic_ns() >= renewal.arrived_ns + self._config.request_timeout_ns
 
     def _complete_for(self, renewal: _Renewal) -> bool:
-        """Return whether a renewal can skip waiting for unapplied entries, because none of them can grant its lease."""
-        if self._applier.applied_index >= self._raft.committed_index:
+        """Return whether a renewal can skip waiting for unapplied entries, which may grant or revoke its lease."""
+        applied_index = self._applier.applied_index
+        if applied_index >= self._raft.committed_index:
             return True
-        return self._config.fast_lease_keep_alive and self._lessor.exists(renewal.lease_id)
+        if not self._config.fast_lease_keep_alive or not self._lessor.exists(renewal.lease_id):
+            return False
+        return not self._revoked.contains(renewal.lease_id, self._node.raft.log, applied_index)
 
     def _renew_verified(self, renewal: _Renewal, error: RpcError | None = None) -> None:
         """Renew after leadership has been verified. `error` is set if the verification failed."""

@@ -95,7 +95,7 @@ class ServerConfig:
     lease_checkpoint: bool = False
     lease_checkpoint_persist: bool = False
     fast_lease_keep_alive: bool = True
-    """Renew a known lease before everything that is committed has been applied."""
+    """Renew a known lease before everything that is committed has been applied, unless that revokes the lease."""
 
     priority_request: bool = False
     """Accept lease revocations at an apply backlog at which other requests are refused."""

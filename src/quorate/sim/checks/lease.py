@@ -46,13 +46,9 @@ def check_leases(world: World) -> list[str]:
             granted[asked.ID] = (entry.when_ns, entry.response.TTL)
         elif isinstance(asked, LeaseRevokeRequest):
             mine = renewals.get(asked.ID, [])
-            revoked_ns = entry.when_ns
-            if asked.ID in revoked_by_client:
-                # As in etcd, with FastLeaseKeepAlive a leader renews a lease until it has applied the revocation.
-                revoked_ns = max([revoked_ns, *(ns for ns, late in world.observer.backlogs if entry.index in late)])
-            else:
+            if asked.ID not in revoked_by_client:
                 problems += _check_expiry(world, entry, asked.ID, granted[asked.ID], mine)
-            problems += _check_after(world, entry, revoked_ns, mine)
+            problems += _check_after(world, entry, mine)
     problems += _check_lists(world)
     if model.leases:
         problems.append(f"leases that never expired: {', '.join(f'{lease_id:x}' for lease_id in model.leases)}")
@@ -107,7 +103,7 @@ def _early(since_ns: int, ttl_s: int, proposed_ns: int) -> str:
     return f"{(since_ns + ttl_s * SECOND - proposed_ns) / SECOND:.3f}"
 
 
-def _check_after(world: World, entry: Applied, revoked_ns: int, renewals: list[Renewal]) -> list[str]:
+def _check_after(world: World, entry: Applied, renewals: list[Renewal]) -> list[str]:
     """Check that no renewal succeeds after the lease was revoked.
 
     A deposed leader may keep renewing until it notices, which takes at most two election timeouts.
@@ -116,5 +112,5 @@ def _check_after(world: World, entry: Applied, revoked_ns: int, renewals: list[R
     return [
         f"a lease was renewed by {op.node} long after it was revoked (entry {entry.index}): {op!r}"
         for op, _ in renewals
-        if op.invoked_ns > revoked_ns + grace_ns
+        if op.invoked_ns > entry.when_ns + grace_ns
     ]
