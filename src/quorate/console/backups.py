@@ -4,7 +4,7 @@ import asyncio
 import time
 from dataclasses import asdict, replace
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakSet
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.client.process import in_thread
@@ -18,7 +18,7 @@ from quorate.ops.probe.cluster import asks_for_users
 from quorate.ops.probe.state import ArchiveListing, ClusterState
 lazy from quorate.ops.backup.store import open_store
 
-FRESH_S = 5.0  # how long the cluster's state, a listing and a user's permission are cached
+FRESH_S = 5.0  # how long the cluster's state and a listing are cached
 FRESH_FACTOR = 10  # a slow listing is cached for this multiple of the time that it took
 WAIT_S = 1.0  # how long a request waits for a listing; after that, the page asks again
 
@@ -30,7 +30,7 @@ class Backups:
         self._url = url
         self._listing: asyncio.Future[ArchiveListing] | None = None
         self._expires_s = 0.0
-        self._permitted_s: WeakKeyDictionary[Client, float] = WeakKeyDictionary()
+        self._permitted: WeakSet[Client] = WeakSet()  # those that passed their last check
 
     async def as_json(self, client: Client, health: Health, again: bool) -> dict[str, Any]:
         """Return what the page shows; `done` is false while the archive is being listed. Raises EtcdError."""
@@ -60,19 +60,17 @@ class Backups:
 
         While the cluster cannot answer, a user who passed the last check keeps access.
         """
-        if client in self._permitted_s and time.monotonic() < self._permitted_s[client] + FRESH_S:
-            return
         try:
             if await asks_for_users(client):
                 await client.users()
         except PermissionDeniedError:
-            self._permitted_s.pop(client, None)
+            self._permitted.discard(client)
             raise
         except EtcdError as error:
-            if client not in self._permitted_s:
+            if client not in self._permitted:
                 text = f"cannot check your permissions: {error.text}; `quorate backup list URL` needs no cluster"
                 raise EtcdError(UNAVAILABLE, text) from None
-        self._permitted_s[client] = time.monotonic()
+        self._permitted.add(client)
 
     async def _list(self, again: bool) -> ArchiveListing | None:
         """Return a recent listing, or None if one is still running. Only one runs at a time."""

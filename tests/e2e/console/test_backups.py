@@ -15,7 +15,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorate.client import EtcdError
+from quorate.client import BlockingClient, EtcdError
 from quorate.console import backups
 from quorate.console.backups import Backups
 from quorate.console.health import Health
@@ -148,6 +148,11 @@ def test_backups_api_requires_root_and_ignores_a_url_parameter(etcd: EmbeddedMem
         assert (found["url"], found["histories"]) == (f"{tmp_path}/absent", [])
         assert found["findings"][0]["text"].endswith("no such directory")
         assert served.post("sign-in", user="ada", password="a") == (200, {})
+        assert served.send("GET", "/api/backups")[0] == 403
+        with BlockingClient(etcd.endpoint, user="root", password="r") as root:
+            root.user_grant_role("ada", "root")
+            assert served.send("GET", "/api/backups")[0] == 200
+            root.user_revoke_role("ada", "root")
         assert served.send("GET", "/api/backups")[0] == 403
 
 
