@@ -23,7 +23,7 @@ PROXIES: Final = (
     ),
     one_edit(
         "proxy-cache-never-expires",
-        "The proxy serves a cached response forever, even to a user who has been deleted.",
+        "The proxy serves a cached response forever, even after a write that has bypassed the proxy.",
         Suite("tests/e2e/proxy/test_cache.py::test_response_expires_a_second_after_its_request_was_sent"),
         "proxy/cache.py",
         "sent_s + MAX_AGE_S",

@@ -9,7 +9,7 @@ Reading order:
     maintenance, snapshot       the Maintenance service and its Snapshot stream
     procedures, lock_queue      multi-request procedures and the queue of waiters, for the next two
     lock, election
-    lockout                     ends the streams of a user who has lost its permission
+    permit, lockout             what an open stream may read; ends the streams that have lost access
     insight                     Quorate's own service, for `quorate du` and `quorate history`
     served_calls                what a member serves in each state
     clients, slow_calls         Quorate's own service, for `quorate clients` and `quorate slow`

@@ -2,8 +2,8 @@
 
 Campaign returns when all earlier candidates are gone. A caller that cancels before then leaves the queue. Proclaim and
 Resign change the caller's own key, guarded by the create revision that Campaign returned. Observe streams the leader,
-each value that it proclaims, and the later leaders. As for a watch, its permission is checked once, and then by
-`lockout`. etcd checks the token again at each change of the leader.
+each value that it proclaims, and the later leaders. Like a watch, it sends nothing while its `permit` does not allow
+that. etcd checks the token again at each change of the leader.
 
 Source: etcd's server/etcdserver/api/v3election/election.go and client/v3/concurrency/election.go.
 """
@@ -15,10 +15,12 @@ from quorate.api.check import Guard, add_server_stream, add_unary
 from quorate.api.kv import KVService
 from quorate.api.lock_queue import LockQueue
 from quorate.api.lockout import Lockout
+from quorate.api.permit import Permit
 from quorate.api.procedures import (
     Ask,
     Current,
     NextSentEvent,
+    Pause,
     Procedure,
     Scheduled,
     Step,
@@ -30,6 +32,7 @@ from quorate.api.procedures import (
     run_txn,
 )
 from quorate.auth.needs import CHECKS_REQUEST
+from quorate.base.units import MILLISECOND
 from quorate.errors import UNKNOWN, RpcError
 from quorate.mvcc.record import is_deletion
 from quorate.mvcc.watch.group import prefix_end
@@ -39,6 +42,8 @@ from quorate.proto import v3election_pb2
 from quorate.proto.kv_pb2 import Event
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
+
+_DENIED_PAUSE_NS: Final = 200 * MILLISECOND  # between the checks of an Observe stream that may not read the leader
 
 _NO_LEADER: Final = RpcError(UNKNOWN, "election: no leader")
 _NOT_LEADER: Final = RpcError(UNKNOWN, "election: not leader")
@@ -137,43 +142,48 @@ class ElectionService:
         )
 
     def _observe(self, call: ServerCall, prefix: bytes) -> Procedure:
+        keys = prefix, prefix_end(prefix)
+        permit = Permit(self._server, self._lockout.revocations, call, lambda: [keys])
         # As in etcd, a failure here ends the stream without an error.
         try:
             yield Current(self._server)
-            if self._server.authorizer.read_error(call, prefix, prefix_end(prefix)) is not None:
+            if self._server.authorizer.read_error(call, *keys) is not None:
                 call.finish()
                 return
-            self._lockout.add(call, 0, prefix, prefix_end(prefix))
+            permit.accept()
             while True:
-                key, rev = yield from self._show_leader(call, prefix)
+                key, rev = yield from self._show_leader(permit, prefix)
                 if not key:
-                    key, rev = yield from self._show_candidate(call, prefix, rev + 1)
-                yield from self._follow(call, key, rev + 1)
+                    key, rev = yield from self._show_candidate(permit, prefix, rev + 1)
+                yield from self._follow(permit, key, rev + 1)
                 yield Current(self._server)
         except RpcError:
             call.finish()
         finally:
-            self._lockout.revocations.close(call)
+            permit.close()
 
-    def _show_leader(self, call: ServerCall, prefix: bytes) -> Generator[Step, None, tuple[bytes, int]]:
+    def _show_leader(self, permit: Permit, prefix: bytes) -> Generator[Step, None, tuple[bytes, int]]:
         """Send the current leader, if there is one. Return its key (or b"") and the revision of the read."""
-        request = first_created(prefix)
+        call, keys, request = permit.call, (prefix, prefix_end(prefix)), first_created(prefix)
         request.serializable = True
         while True:
+            while not permit.allows(keys):
+                yield Pause(self._server, _DENIED_PAUSE_NS)
             yield Scheduled(self._server, call)
             first = read_range(self._server, request, permitted=True)
             yield first
             rev = first.response.header.revision
             if not first.response.kvs:
                 return b"", rev
-            if not call.backpressured():  # otherwise read it again later, so that nothing is held for this client
+            if permit.allows(keys) and not call.backpressured():  # otherwise read it again later, and hold nothing
                 leader = first.response.kvs[0]
                 call.send(self._server.header(rev) + v3election_pb2.LeaderResponse(kv=leader).SerializeToString())
                 return leader.key, rev
 
-    def _show_candidate(self, call: ServerCall, prefix: bytes, rev: int) -> Generator[Step, None, tuple[bytes, int]]:
+    def _show_candidate(self, permit: Permit, prefix: bytes, rev: int) -> Generator[Step, None, tuple[bytes, int]]:
         """Wait for the next candidate and send it. Return its key and revision."""
-        put = NextSentEvent(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,), permitted=True)
+        call = permit.call
+        put = NextSentEvent(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,), permit)
         try:
             yield put
         finally:
@@ -182,9 +192,10 @@ class ElectionService:
         self._show(call, leader.mod_revision, put.event)
         return leader.key, leader.mod_revision
 
-    def _follow(self, call: ServerCall, key: bytes, rev: int) -> Procedure:
+    def _follow(self, permit: Permit, key: bytes, rev: int) -> Procedure:
         """Send what a leader proclaims, until its key is deleted."""
-        change = NextSentEvent(self._server, call, key, b"", rev, (), permitted=True)
+        call = permit.call
+        change = NextSentEvent(self._server, call, key, b"", rev, (), permit)
         try:
             yield change
             while not is_deletion(change.event):

@@ -1,14 +1,18 @@
-"""Ends the Watch and Observe streams that `auth.revocations` selects. It is idle unless a permission was revoked.
+"""Ends the Watch and Observe streams that have lost access. It is idle unless users or roles change.
+
+Such a stream gets no more data from the moment of the change (`permit`). It ends after the grace period of
+`auth.revocations`, or at the next sweep if only its user's password has changed.
 
 If a Watch stream still has a permitted watch, and is not a proxy's, only its denied watches are canceled. Any other
 stream ends with the error of a stopping member, so its client reconnects, and each of its watches is checked again.
 That takes at most GRACE_NS + _PAUSE_NS + _CATCH_UP_NS + _LINGER_NS, which is 13 s, and the time of the sweep.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from quorate import errors
+from quorate.api.permit import CANCELED_SOME, END, END_LATER, OPEN, Permit
 from quorate.auth.ranges import KeyRange
 from quorate.auth.revocations import GRACE_NS, Revocations
 from quorate.base.throttle import Throttle
@@ -24,11 +28,6 @@ _PAUSE_NS: Final = 1 * SECOND  # between sweeps, so that many revocations share 
 _CATCH_UP_NS: Final = 2 * SECOND  # the longest wait for a read index, which a partitioned member never gets
 _LINGER_NS: Final = 2 * SECOND  # etcd's gRPC proxy must handle the cancellations before the stream ends
 
-# What becomes of a stream that has a denied range.
-END: Final = 0
-END_LATER: Final = 1  # after _LINGER_NS
-KEEP: Final = 2
-
 
 class Lockout(Job):
     """Runs the sweeps of one member, in time slices."""
@@ -36,18 +35,10 @@ class Lockout(Job):
     def __init__(self, server: Server) -> None:
         self.client = ""
         self.revocations = Revocations(server.auth)
-        self.on_denied: dict[ServerCall, Callable[[], Iterator[int]]] = {}
-        """Handles the watches of a Watch call. Yields END, END_LATER or KEEP after each one; the highest applies."""
-
         self._server = server
         self._sweep: Iterator[None] = iter([])
         self._scheduled = False
         self._log_throttle = Throttle(GRACE_NS)
-
-    def add(self, call: ServerCall, range_id: int, key: bytes, end: bytes, shared_id: bytes | None = None) -> None:
-        """Record a range that a call reads with its user's permission."""
-        if self._server.auth.enabled and call.user:  # the member's own backup agent has no user
-            self.revocations.add(call, call.user, shared_id, range_id, (key, end))
 
     def revoked(self, user: str, grants: list[KeyRange]) -> None:
         """Handle `AuthStore.on_revoked`."""
@@ -55,9 +46,17 @@ class Lockout(Job):
             self.revocations.revoke(self._server.loop.monotonic_ns(), user, grants)
             self._schedule()
 
+    def password_changed(self, user: str) -> None:
+        """Handle `AuthStore.on_password`."""
+        self.revocations.recheck(user)
+        self._schedule()
+
     def enabled(self) -> None:
         """Handle `AuthStore.on_enabled`."""
-        self.revocations.recheck(self._server.loop.monotonic_ns())
+        for permit in self.revocations.streams(""):
+            if isinstance(permit, Permit):
+                permit.identify()
+        self.revocations.revoke_all(self._server.loop.monotonic_ns())
         self._schedule()
 
     def _schedule(self) -> None:
@@ -94,29 +93,37 @@ class Lockout(Job):
         return DONE
 
     def _end_streams(self, now_ns: int) -> Iterator[None]:
-        for call in self.revocations.sweep(now_ns):
-            if isinstance(call, ServerCall):
-                outcome = END
-                if call in self.on_denied:
-                    for each in self.on_denied[call]():
-                        outcome = max(outcome, each)
-                        yield None
-                self._conclude(call, outcome)
+        for found in self.revocations.sweep(now_ns):
+            if found is not None:
+                permit, readable = found
+                assert isinstance(permit, Permit)
+                outcome = OPEN
+                for each in permit.enforce(readable):
+                    outcome = max(outcome, each)
+                    yield None
+                if outcome != OPEN and not permit.call.ended:
+                    self._conclude(permit, outcome)
             yield None
 
-    def _conclude(self, call: ServerCall, outcome: int) -> None:
-        if outcome != KEEP:
-            self.revocations.close(call)
-        if call.ended:
-            return
-        if self._log_throttle.allows(self._server.loop.monotonic_ns(), call.user):
-            action = "canceling watches" if outcome == KEEP else "ending streams"
-            text = f"{action} because their user has lost the permission to read their keys"
-            self._server.log.warn("api/lockout.py", text, user_name=call.user, remote=call.peer())
+    def _conclude(self, permit: Permit, outcome: int) -> None:
+        call = permit.call
+        if outcome != CANCELED_SOME:
+            permit.close()
+        if self._log_throttle.allows(self._server.loop.monotonic_ns(), permit.user):
+            action = "canceling watches" if outcome == CANCELED_SOME else "ending streams"
+            text = f"{action} because {self._reason(permit)}"
+            self._server.log.warn("api/lockout.py", text, user_name=permit.user, remote=call.peer())
         if outcome == END_LATER:
             self._server.loop.later(_LINGER_NS, lambda: _abort(call))
         elif outcome == END:
             _abort(call)
+
+    def _reason(self, permit: Permit) -> str:
+        if not permit.user:
+            return "they began before authentication was enabled; their clients must log in"
+        if permit.is_logged_out() and self._server.auth.stored_password(permit.user) is not None:
+            return "their user's password has changed; their clients must log in again"
+        return "their user has lost the permission to read their keys"
 
 
 def _abort(call: ServerCall) -> None:

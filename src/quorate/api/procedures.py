@@ -24,11 +24,12 @@ from google.protobuf.message import Message
 
 from quorate import errors
 from quorate.api.kv import KVService
+from quorate.api.permit import Permit
 from quorate.base.protowire import FieldScanner
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.mvcc.watch.group import prefix_end
-from quorate.mvcc.watch.watcher import WatchSink
+from quorate.mvcc.watch.watcher import Watcher, WatchSink
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE
@@ -240,7 +241,8 @@ class NextEvent(Step, WatchSink):
     """Watches a key or a range. Each time it is yielded, the procedure resumes with the next event.
 
     `event` is the encoded event and `rev` the revision of its response. The procedure must call `close` at the end. It
-    resumes in a separate callback, because the watch hub is not re-entrant. `permitted` is as for `read_range`.
+    resumes in a separate callback, because the watch hub is not re-entrant. With a `permit`, the procedure has checked
+    the caller's permission already, and events are withheld while the permit does not allow them.
     """
 
     def __init__(
@@ -251,14 +253,15 @@ class NextEvent(Step, WatchSink):
         end: bytes,
         start_rev: int,
         filters: Sequence[int],
-        permitted: bool = False,
+        permit: Permit | None = None,
     ) -> None:
         self.event = b""
         self.rev = 0
         self._server = server
         self._call = call
         self._queue: deque[tuple[int, FieldScanner]] = deque()  # each scanner is at its next event
-        self._error: RpcError | None = None if permitted else server.authorizer.read_error(call, key, end)
+        self._permit = permit
+        self._error = server.authorizer.read_error(call, key, end) if permit is None else None
         self._task: Task | None = None
         self._woken = False
         self._stream = server.watch_hub.open_stream(self, call.peer())
@@ -284,6 +287,9 @@ class NextEvent(Step, WatchSink):
         """Return whether the procedure and its client can take more events."""
         call = self._call
         return len(self._queue) < _QUEUED_MAX and call.queued_bytes() < BACKLOG_BYTES and not call.backpressured()
+
+    def permits(self, watcher: Watcher) -> bool:
+        return self._permit is None or self._permit.allows((watcher.key, watcher.end))
 
     def events(self, watch_id: int, rev: int, parts: list[Piece]) -> None:  # noqa: ARG002
         for part in parts:
@@ -344,6 +350,17 @@ class Scheduled(Step):
 
     def start(self, task: Task) -> None:
         self._server.loop.scheduler.add(_Continuation(self._call, task.resume))
+
+
+class Pause(Step):
+    """Waits for a time, also if the call is canceled."""
+
+    def __init__(self, server: Server, delay_ns: int) -> None:
+        self._server = server
+        self._delay_ns = delay_ns
+
+    def start(self, task: Task) -> None:
+        self._server.loop.later(self._delay_ns, task.call.guarded(task.resume))
 
 
 class NextSentEvent(NextEvent):

@@ -50,6 +50,8 @@ class Services:
         """Add the methods to the router, and subscribe to the server's events that end streams."""
         guard, server = self.guard, self._server
         server.auth.on_revoked = self.lockout.revoked
+        server.auth.on_password = self.lockout.password_changed
+        server.auth.on_changed = server.watch_hub.permissions_changed
         server.auth.on_enabled = self.lockout.enabled
         server.contact.on_lost = guard.close_leaderless
         server.contact.is_required = guard.requires_leader

@@ -16,7 +16,7 @@ watchers may queue QUEUED_RESPONSES more, as in etcd, if these fit into half of 
 what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of replies to them are
 unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
-Permissions are checked when a watcher is created. Unlike in etcd, `lockout` ends it if they are revoked later.
+Unlike in etcd, a watcher gets no events while its `permit` does not allow its keys, and `lockout` ends it later.
 
 Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 """
@@ -31,23 +31,25 @@ from google.protobuf.message import DecodeError
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
-from quorate.api.lockout import END, END_LATER, KEEP, Lockout
+from quorate.api.lockout import Lockout
+from quorate.api.permit import CANCELED_SOME, END, END_LATER, Permit
 from quorate.api.served_calls import is_served
 from quorate.auth.needs import CHECKS_REQUEST
+from quorate.auth.ranges import KeyRange
 from quorate.auth.revocations import Readable
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Timer
 from quorate.mvcc.watch.hub import WatchError, WatchStream
-from quorate.mvcc.watch.watcher import FROM_KEY, Watcher, WatchSink
+from quorate.mvcc.watch.watcher import ENDED, FROM_KEY, Watcher, WatchSink
 from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
 from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
 from quorate.sched.limit_table import UNREAD_REPLIES
 from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.server.core import Server
 from quorate.wire.pieces import Piece
-from quorate.wire.rpc import SHARED_WATCH, Router, ServerCall
+from quorate.wire.rpc import LOGIN_ID_FIELD, SHARED_WATCH, Router, ServerCall
 from quorate.wire.traffic import StreamMeter
 
 MIN_PROGRESS_NS: Final = 100 * MILLISECOND
@@ -158,9 +160,8 @@ class _WatchCall(WatchSink):
     def __init__(self, service: WatchService, call: ServerCall) -> None:
         server = service.server
         self._server = server
-        self._lockout = service.lockout
-        self._user = ""  # of the latest watch that was accepted with authentication
-        self._shared_id = call.metadata(SHARED_WATCH) if server.auth.enabled else None
+        self._permit = Permit(server, service.lockout.revocations, call, self._ranges, self._lock_out)
+        self._is_shared = call.metadata(SHARED_WATCH) is not None  # the client is Quorate's gRPC proxy
         self._like_etcds_proxy = True  # every watch so far had prev_kv and progress_notify
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
@@ -179,7 +180,6 @@ class _WatchCall(WatchSink):
         self._meter = WatchMeter(server, call, self._stream)
         self._open_calls = service.calls
         self._open_calls[call] = None
-        self._lockout.on_denied[call] = self._on_denied
         if call.traffic is not None:
             call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
@@ -227,8 +227,7 @@ class _WatchCall(WatchSink):
 
     def _on_end(self) -> None:
         self._stream.close()
-        self._lockout.revocations.close(self._call)
-        self._lockout.on_denied.pop(self._call, None)
+        self._permit.close()
         self._open_calls.pop(self._call, None)
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
@@ -296,11 +295,11 @@ class _WatchCall(WatchSink):
             return
         watch = _Watch(watch_id, request.progress_notify, request.fragment, held)
         self._watches[watch_id] = watch
-        self._user = self._call.user or self._user
         self._like_etcds_proxy = self._like_etcds_proxy and watch.progress and request.prev_kv
-        self._lockout.add(self._call, watch_id, key, end, self._shared_id)
+        self._permit.accept()
+        login = bytes_field(LOGIN_ID_FIELD, self._permit.login_id()) if self._is_shared else b""
         started_ns = self._server.loop.monotonic_ns()
-        self._call.send(self._server.current_header() + watch.id_field + _CREATED)
+        self._call.send(self._server.current_header() + watch.id_field + _CREATED + login)
         seconds = (self._server.loop.monotonic_ns() - started_ns) / 1e9
         self._server.stats.watch_control_seconds.observe(seconds)
         if watch.progress and self._timer is None:
@@ -313,7 +312,6 @@ class _WatchCall(WatchSink):
         if self._stream.cancel(watch_id):
             watch = self._watches.pop(watch_id)
             self._compacted.discard(watch_id)
-            self._lockout.revocations.cancel(self._call, watch_id)
             self._try_charge(-watch.held)
             self._call.send(self._server.current_header() + watch.id_field + _CANCELED + details)
 
@@ -325,51 +323,60 @@ class _WatchCall(WatchSink):
         if self._stream.progress_all():
             self._call.send(self._server.current_header() + _NO_WATCH_ID)
 
-    def _on_denied(self) -> Iterator[int]:
-        """Cancel the denied watches if another one is permitted, or else prepare the end; see `Lockout.on_denied`."""
-        ranges, readable = self._lockout.revocations.ranges(self._call), self._lockout.revocations.readable(self._user)
-        has_permitted = False
-        if not self._shared_id and not self._like_etcds_proxy:
-            for watch_id in list(ranges):
-                if watch_id in ranges and readable.covers(ranges[watch_id]):
-                    has_permitted = True
-                    break
-                yield END
-        if not has_permitted:
-            yield from self._prepare_end()
+    # From the permit
+
+    def _ranges(self) -> Iterator[KeyRange]:
+        for watcher in self._live_watchers():
+            yield watcher.key, watcher.end
+
+    def _live_watchers(self) -> Iterator[Watcher]:
+        """Yield the watchers that have not ended. The stream may change at every yield."""
+        for watcher in list(self._stream.watchers.values()):
+            if watcher.state != ENDED and not self._call.ended:
+                yield watcher
+
+    def _lock_out(self, readable: Readable, some_permitted: bool) -> Iterator[int]:
+        """Cancel the denied watches if another one is permitted, or else prepare the end of the stream."""
+        if not some_permitted or self._is_shared or self._like_etcds_proxy or self._permit.is_logged_out():
+            yield END
+            for watcher in self._live_watchers():
+                yield self._prepare_end(watcher)
             return
-        yield KEEP
-        for watch_id in list(ranges):
-            if not self._call.ended and watch_id in ranges and not readable.covers(ranges[watch_id]):
-                self._call.guarded(self._deny)(watch_id)
-            yield KEEP
+        for watcher in self._live_watchers():
+            if not readable.covers((watcher.key, watcher.end)):
+                self._call.guarded(self._deny)(watcher.watch_id)
+            yield CANCELED_SOME
         self._call.guarded(self._finish_if_idle)()
 
-    def _prepare_end(self) -> Iterator[int]:
-        """Prepare the client for the end of the stream.
+    def _prepare_end(self, watcher: Watcher) -> int:
+        """Prepare the client of a watch for the end of the stream, and return END or END_LATER.
 
-        A permitted watch gets a progress notification, so that it does not resume from a compacted revision.
+        A watch that its client may resume gets a progress notification, so that it does not resume from a compacted
+        revision. That names the revision before the first event that was not sent.
 
         etcd's gRPC proxy puts the watches of all users on one stream, each with prev_kv and progress_notify. It hides a
         refusal from its clients, but forwards a compaction. So a denied watch of that form is canceled as compacted.
+        So is a logged-out watch, because that proxy cannot log in again. Kubernetes can: its watches have the same
+        form, but require a leader.
         """
-        readable = Readable(self._server.auth, self._user, {})  # no grace applies when the client reconnects
-        for watch_id in list(self._watches):
-            if self._call.ended:
-                return
-            outcome = END
-            watch = self._watches.get(watch_id)
-            if watch is not None:
-                watcher = self._stream.watchers[watch_id]
-                if readable.covers((watcher.key, watcher.end)):
-                    if self._stream.in_sync(watch_id):
-                        self._call.guarded(self._call.send)(self._server.current_header() + watch.id_field)
-                elif watch.progress and watcher.prev_kv and not self._shared_id:
-                    self._call.guarded(self._deny)(watch_id)
-                    outcome = END_LATER
-            yield outcome
+        permit, call, watch = self._permit, self._call, self._watches[watcher.watch_id]
+        if permit.user and not permit.user_may_read((watcher.key, watcher.end)):  # no grace applies at a reconnect
+            is_resumable, must_cancel = False, watch.progress and watcher.prev_kv
+        else:
+            is_resumable = True
+            must_cancel = self._like_etcds_proxy and permit.is_logged_out() and call.metadata(b"hasleader") != b"true"
+        if must_cancel and not self._is_shared:
+            call.guarded(self._deny)(watcher.watch_id)
+            return END_LATER
+        next_rev = self._stream.next_revision(watcher.watch_id)
+        if is_resumable and next_rev > watcher.start_rev:
+            call.guarded(call.send)(self._server.header(next_rev - 1) + watch.id_field)
+        return END
 
     # From the hub
+
+    def permits(self, watcher: Watcher) -> bool:
+        return self._permit.allows((watcher.key, watcher.end))
 
     def waiting_bytes(self) -> int:
         return self._call.queued_bytes()
@@ -403,7 +410,6 @@ class _WatchCall(WatchSink):
     def compacted(self, watch_id: int, compact_rev: int) -> None:
         """Report that a watcher's revision is compacted. The watcher stays registered until the client cancels it."""
         watch = self._watches[watch_id]
-        self._lockout.revocations.cancel(self._call, watch_id)
         self._call.send(self._server.header(0) + watch.id_field + _CANCELED + varint_field(5, compact_rev))
         self._compacted.add(watch_id)
         self._finish_if_idle()

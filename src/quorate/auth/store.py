@@ -100,6 +100,12 @@ class AuthStore:
         self.on_revoked: Callable[[str, list[KeyRange]], None] = lambda _user, _grants: None
         """Gets a user and read grants that it may be about to lose. It must not change the store or the list."""
 
+        self.on_password: Callable[[str], None] = lambda _user: None
+        """Gets a user whose password has changed."""
+
+        self.on_changed: Callable[[], None] = lambda: None
+        """Called after any change that can affect a permission check."""
+
         self.on_enabled: Callable[[], None] = lambda: None
 
         self._accounts: dict[str, _Account] = {}
@@ -139,14 +145,17 @@ class AuthStore:
             found = self._accounts.get(username)
             if found is None or found.user.password != account.user.password:
                 self._tokens.drop_user(username)
+                self.on_password(username)
         if self.revision == 0:
             self._changed()
+        self.on_changed()
 
     def _changed(self) -> None:
         """Increment the auth revision, and clear the caches."""
         self.revision += 1
         self._backend.put(AUTH, _REVISION_KEY, encode_u64(self.revision))
         self.drop_caches()
+        self.on_changed()
 
     def drop_caches(self) -> None:
         """Forget everything that is derived from users and roles."""
@@ -181,6 +190,7 @@ class AuthStore:
         self._backend.put(AUTH, _ENABLED_KEY, b"\x01")
         self.enabled = True
         self.on_enabled()
+        self.on_changed()
         self._log.info(_CALLER, "enabled authentication")
 
     def disable(self) -> None:
@@ -263,6 +273,7 @@ class AuthStore:
         user.password = password
         self._put_user(user)
         self._tokens.drop_user(request.name)
+        self.on_password(request.name)
         self._done("changed a password of a user", user_name=request.name)
 
     def user_grant_role(self, name: str, role: str) -> None:
@@ -384,7 +395,12 @@ class AuthStore:
             raise errors.ROLE_NOT_FOUND
         return role
 
-    # -- Read grants, for `revocations`
+    # -- Passwords and read grants, for open streams
+
+    def stored_password(self, username: str) -> bytes | None:
+        """Return the hash of a user's password, which is b"" if it has none, or None if there is no such user."""
+        account = self._accounts.get(username)
+        return None if account is None else account.user.password
 
     def read_grants(self, username: str) -> list[KeyRange]:
         """Return the ranges that a user's roles let it read; none if there is no such user."""

@@ -2,8 +2,11 @@
 
 Each client watch starts as an upstream watch of its own, with the client's credentials, so a member decides whether to
 accept it. It is then merged into another that is not ahead of it. Watches that require a leader are merged only with
-each other, because a member ends them when it has none. Watches that may be merged carry one ID, so that a member does
-not end the shared watch if only the user who opened it loses its permission (`auth.revocations`).
+each other, because a member ends them when it has none.
+
+A member stops a watch when its user loses access. So watches are merged only if their members have reported the same
+login ID, which stands for a user and its password. etcd and releases up to 0.6.0 report none. Those releases use the
+ID in SHARED_WATCH to keep a watch open while any of its users may read it; later ones only recognize the proxy by it.
 
     event                          what happens to the client watches
     -----------------------------  ----------------------------------------------------------------------------------
@@ -27,7 +30,7 @@ from quorate import errors
 from quorate.base.protowire import FieldScanner
 from quorate.client import methods
 from quorate.client.link import Stream
-from quorate.client.policy import can_resume_watch
+from quorate.client.policy import can_resume_watch, stale_reason
 from quorate.client.target import Target
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
@@ -35,7 +38,7 @@ from quorate.proxy.namespace import Namespace
 from quorate.proxy.partitions import Partitions
 from quorate.proxy.receiver import NO_ID, Receiver, Update, updates_of
 from quorate.proxy.upstream import Reader, Upstream, requires_leader
-from quorate.wire.rpc import SHARED_WATCH
+from quorate.wire.rpc import LOGIN_ID_FIELD, SHARED_WATCH
 
 WATCH: Final = methods.WATCH.path
 PROGRESS_REQUEST: Final = WatchRequest(progress_request=WatchProgressRequest()).SerializeToString()
@@ -68,6 +71,15 @@ Kind = tuple[bytes, bytes, bool]
 """The key, the range end, and whether a leader is required. Only watches of one kind are merged."""
 
 
+def _login_id(created: bytes) -> bytes:
+    """Return the login ID in the response that creates a watch, or b"" if there is none."""
+    fields = FieldScanner(created)
+    while fields.next():
+        if fields.number == LOGIN_ID_FIELD:
+            return fields.content()
+    return b""
+
+
 class Broadcast:
     """An upstream watch and the client watches that it serves. It opens its stream with the first one's credentials."""
 
@@ -78,6 +90,7 @@ class Broadcast:
         self.receivers: dict[Receiver, None] = {}
         self._hub = hub
         self._fields = first.fields
+        self._login_id = b""  # valid while there is a `_header`
         self._header: ResponseHeader | None = None  # the latest on the current stream
         self._stream: Stream | None = None
         self._start_revision = 0  # of the current stream
@@ -112,6 +125,8 @@ class Broadcast:
     def can_serve(self, other: Broadcast) -> bool:
         """Tell whether another broadcast's clients would miss no events here, nor wait for older history to replay."""
         if self._header is None or self._blocked or (self._stream is not None and self._stream.ended):
+            return False
+        if self._login_id != other._login_id:
             return False
         if self._start_revision > max(self._header.revision, other._start_revision):
             return False  # a member reports no progress for a watch from a future revision
@@ -152,9 +167,7 @@ class Broadcast:
     async def _run(self) -> None:
         await self._apply_backpressure()
         upstream = self._hub.upstream
-        fields = self._fields
-        if any(name in (b"token", b"authorization") for name, _ in fields):
-            fields = [*fields, (SHARED_WATCH, self._hub.shared_id(self.kind))]
+        fields = [*self._fields, (SHARED_WATCH, self._hub.shared_id(self.kind))]
         self._fail(await upstream.keep_stream(WATCH, fields, can_resume_watch, self._begin, self._received))
 
     def _fail(self, error: RpcError) -> None:
@@ -188,6 +201,8 @@ class Broadcast:
         self._header = ResponseHeader()
         self._header.CopyFrom(response.header)  # a reference would keep the events in memory
         if response.created:
+            self._login_id = _login_id(raw)
+            response.DiscardUnknownFields()
             self._created(response)
         elif response.events:
             for update in updates_of(parts):
@@ -211,6 +226,8 @@ class Broadcast:
         if not response.compact_revision and any(each.must_reconnect(response) for each in self.receivers):
             error = RpcError(errors.UNAVAILABLE, f"proxy: reconnect to resume: {response.cancel_reason}")
             for receiver in self.release(self.receivers):
+                if stale_reason(response.cancel_reason):
+                    receiver.notify_position(response.header)
                 receiver.on_refused(receiver, error)
             return
         needed = max(response.compact_revision, self.next_revision + 1)

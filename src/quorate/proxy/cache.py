@@ -1,9 +1,10 @@
 """The cache of range responses, used for serializable reads.
 
-An entry expires MAX_AGE_S after its request was sent, which bounds the effect of everything that bypasses this proxy:
-writes, expired leases and changed permissions. It is invalidated earlier if this proxy forwards a write to its range.
-Unlike etcd's cache, this one never serves one user's response to another, and never stores a response that a concurrent
-write has made stale. Source: etcd's server/proxy/grpcproxy/cache/store.go.
+An entry expires MAX_AGE_S after its request was sent, which bounds the effect of everything that bypasses this proxy,
+such as writes and expired leases. It is invalidated earlier if this proxy forwards a write to its range.
+Unlike etcd's cache, this one never stores a response that a concurrent write has made stale. It serves no call with a
+token, because only a member knows whether that token still gives access.
+Source: etcd's server/proxy/grpcproxy/cache/store.go.
 """
 
 from collections import OrderedDict
@@ -17,18 +18,18 @@ MAX_AGE_S: Final = 1.0
 MAX_ENTRIES: Final = 2048
 MAX_BYTES: Final = 256 << 20
 
-Name = tuple[bytes, bytes]
-"""A cache key: the caller's token and the encoded request."""
+Name = bytes
+"""A cache key: the encoded request."""
 
 Span = tuple[bytes, bytes]
 
 
-def name_of(token: bytes, request: RangeRequest) -> Name:
+def name_of(request: RangeRequest) -> Name:
     """Return the cache key of a request. Serializable and linearizable requests share a key."""
     plain = RangeRequest()
     plain.CopyFrom(request)
     plain.serializable = True
-    return token, plain.SerializeToString(deterministic=True)
+    return plain.SerializeToString(deterministic=True)
 
 
 class _Entry(NamedTuple):
@@ -59,7 +60,7 @@ class Cache:
         self._remove(name)
         span = None if request.revision > 0 else (request.key, request.range_end)
         self._entries[name] = _Entry(answer, span, sent_s + MAX_AGE_S)
-        self._bytes += len(name[1]) + len(answer)
+        self._bytes += len(name) + len(answer)
         if span is not None:
             self._group(span).setdefault(span, set()).add(name)
         now_s = clock_s()
@@ -101,7 +102,7 @@ class Cache:
         if entry is None:
             return
         answer, span, _ = entry
-        self._bytes -= len(name[1]) + len(answer)
+        self._bytes -= len(name) + len(answer)
         if span is not None:
             group = self._group(span)
             group[span].discard(name)

@@ -4,6 +4,7 @@ Source: etcd's server/proxy/grpcproxy/kv.go, client/v3/ordering.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Final
 
 from google.protobuf.message import DecodeError, Message
@@ -39,6 +40,7 @@ PUT: Final = methods.PUT.path
 DELETE: Final = methods.DELETE_RANGE.path
 TXN: Final = methods.TXN.path
 COMPACT: Final = methods.COMPACT.path
+AUTH_ENABLE: Final = methods.AUTH_ENABLE.path
 NO_GREATER_REVISION: Final = RpcError(
     errors.UNKNOWN, "etcdclient: no cluster members have a revision higher than the previously received revision"
 )
@@ -76,7 +78,8 @@ class KvProxy:
             (PUT, self._put),
             (DELETE, self._delete),
             (TXN, self._txn),
-            (COMPACT, self._compact),
+            (COMPACT, partial(self._forward_and_clear, COMPACT)),
+            (AUTH_ENABLE, partial(self._forward_and_clear, AUTH_ENABLE)),
         ):
             router.unary(path.decode(), self._upstream.serve(work))
         stream = self._upstream.forward_stream(RANGE_STREAM, self._enter_stream, self._leave_stream)
@@ -86,8 +89,8 @@ class KvProxy:
         request = parse(RangeRequest, raw)
         if not request.key:
             raise once(errors.EMPTY_KEY)
-        name = name_of(token_of(call), request)
-        if request.serializable and (kept := self.cache.get(name)) is not None:
+        name = b"" if token_of(call) else name_of(request)
+        if name and request.serializable and (kept := self.cache.get(name)) is not None:
             return kept
         changes, sent_s = self.cache.changes, clock_s()
         outer = RangeRequest()
@@ -98,7 +101,7 @@ class KvProxy:
             response = RangeResponse.FromString(answer)
             self._namespace.leave(response)
             answer = response.SerializeToString()
-        if self.cache.changes == changes:
+        if name and self.cache.changes == changes:
             self.cache.add(name, request, answer, sent_s)
         return answer
 
@@ -206,7 +209,8 @@ class KvProxy:
                 self._forget(op.request_txn.success)
                 self._forget(op.request_txn.failure)
 
-    async def _compact(self, call: ServerCall, raw: bytes) -> bytes:
-        answer = await self._upstream.unary(COMPACT, unary_fields_of(call), raw, False)
+    async def _forward_and_clear(self, path: bytes, call: ServerCall, raw: bytes) -> bytes:
+        """Forward a request after which a member may refuse any cached read."""
+        answer = await self._upstream.unary(path, unary_fields_of(call), raw, False)
         self.cache.clear()
         return answer

@@ -139,6 +139,14 @@ class Receiver:
         if not self.is_past(header.revision):
             self._send(WatchResponse(header=header, watch_id=self.id))
 
+    def notify_position(self, header: ResponseHeader) -> None:
+        """Tell the client how far this watch has come, so that it does not resume from a compacted revision."""
+        if self.created and self.next_revision > max(self.request.start_revision, self.header.revision + 1):
+            position = ResponseHeader()
+            position.CopyFrom(header)
+            position.revision = self.next_revision - 1
+            self.notify(position)
+
     def _send(self, response: WatchResponse, chunks: Sequence[bytes] = ()) -> None:
         self.header.CopyFrom(response.header)
         self.client.call.send(b"".join([response.SerializeToString(), *chunks]))

@@ -19,6 +19,7 @@ from quorate.wire.traffic import LARGE_BYTES, Traffic
 
 NEVER_NS: Final = 1 << 62
 SHARED_WATCH: Final = b"quorate-shared-watch"  # metadata: the ID of the streams that a gRPC proxy may merge
+LOGIN_ID_FIELD: Final = 1000  # of a `created` response on such a stream; the proxy merges only watches with equal IDs
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

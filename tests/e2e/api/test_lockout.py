@@ -91,7 +91,7 @@ def scenario(request: pytest.FixtureRequest, program: Path, tmp_path: Path) -> I
 
 def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) -> None:
     endpoints = {"direct": scenario.member.endpoint, "proxy": scenario.proxy.endpoint}
-    proxied_bob = scenario.watch("bob", endpoints["proxy"])  # first, so the shared watch has his credentials
+    proxied_bob = scenario.watch("bob", endpoints["proxy"])
     go = scenario.go(**endpoints)
     go.start("password", "watch", "created", user="alice", key=KEY, require_leader=True)
     go.start("token", "watch", "created", user="alice", key=KEY, require_leader=True, fixed_token=True)
@@ -100,7 +100,7 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
     watches = [scenario.watch("alice", endpoint) for endpoint in endpoints.values()]
     events = []
     scenario.stack.callback(Watcher(scenario.gateway("alice"), KEY, events.append).stop)
-    until(lambda: metric(scenario.proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 3)
+    until(lambda: metric(scenario.proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 2)  # all of alice's
     for change in ("user add carol:carol", "user grant-role carol app", "user delete carol", "role delete other"):
         scenario.etcdctl(change)
         scenario.write()
@@ -113,32 +113,48 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
     ):
         request()
         scenario.write()
-    # From now on, alice's clients could not resume a watch.
-    root = scenario.gateway("root")
-    root.post(root.get_url("/auth/user/changepw"), json={"name": "alice", "password": "changed"})
-    scenario.etcdctl("user revoke-role bob app")
-    scenario.write()
     for name in ("password", "token"):
         go.expect(name, *[f"PUT {value}" for value in scenario.written])
-    go.expect("bob", DENIED)  # this also shows that all earlier revocations have been checked
-    go.check("after the changes")
+    go.check("after the short revocations")
+    assert values(proxied_bob, len(scenario.written)) == scenario.written
+    scenario.etcdctl("user revoke-role bob app")
     scenario.write()
+    go.expect("bob", DENIED)  # this also shows that all earlier revocations have been checked
     for name in ("password", "token"):
         go.expect(name, f"PUT {scenario.written[-1]}")
     go.check("after the lock-out")
-    for watch in (*watches, proxied_bob):  # bob shares alice's watch until the proxy restarts
+    with pytest.raises(PermissionDeniedError):
+        proxied_bob.next(60)
+    for watch in watches:
         assert values(watch, len(scenario.written)) == scenario.written
     until(lambda: len(events) >= len(scenario.written))
     assert [event["kv"]["value"].decode() for event in events] == scenario.written
-    scenario.proxy.close()
-    with (
-        Proxy("quorate", "grpc-proxy", f"--endpoints={endpoints['direct']}", port=scenario.proxy.port),
-        pytest.raises(PermissionDeniedError),
-    ):
-        proxied_bob.next(60)
 
 
-def test_other_user_of_upstreams_proxy_gets_an_error_and_can_watch_again(scenario: Scenario) -> None:
+def test_watches_resume_after_a_password_change_only_with_the_current_password(scenario: Scenario) -> None:
+    endpoints = {"direct": scenario.member.endpoint, "proxy": scenario.proxy.endpoint}
+    go = scenario.go(**endpoints)
+    go.start("same", "watch", "created", user="alice", key=KEY)
+    go.check("at the start")
+    same, old = ([scenario.watch(user, each) for each in endpoints.values()] for user in ("alice", "bob"))
+    scenario.root.put("unwatched", "x")
+    scenario.root.compact(scenario.root.put("unwatched", "x").header.revision)
+    scenario.root.compact(scenario.root.put("unwatched", "x").header.revision)
+    root = scenario.gateway("root")
+    for user, password in (("alice", "alice"), ("bob", "changed")):
+        root.post(root.get_url("/auth/user/changepw"), json={"name": user, "password": password})
+    scenario.write()
+    go.expect("same", "PUT v0")
+    go.check("after the same password was set")
+    for watch in same:
+        assert values(watch, 1) == ["v0"]
+    for watch in old:
+        with pytest.raises(PermissionDeniedError, match="authentication failed"):
+            values(watch, 1)
+
+
+@pytest.mark.parametrize("deleted", [True, False])
+def test_other_user_of_upstreams_proxy_gets_an_error_and_can_watch_again(scenario: Scenario, deleted: bool) -> None:
     proxy = scenario.stack.enter_context(Proxy("upstream", "grpc-proxy", f"--endpoints={scenario.member.endpoint}"))
     go = scenario.go(proxy=proxy.endpoint)
     go.start("first", "watch", "created", user="alice", key="app/quiet")
@@ -147,7 +163,11 @@ def test_other_user_of_upstreams_proxy_gets_an_error_and_can_watch_again(scenari
     with bob.watch(KEY) as watch:
         scenario.write()
         assert values(watch, 1) == ["v0"]
-        scenario.etcdctl("user delete alice")
+        if deleted:
+            scenario.etcdctl("user delete alice")
+        else:
+            root = scenario.gateway("root")
+            root.post(root.get_url("/auth/user/changepw"), json={"name": "alice", "password": "changed"})
         with pytest.raises(CompactedError) as canceled:
             watch.next(60)
     scenario.write()

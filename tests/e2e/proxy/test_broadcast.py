@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorate import errors
+from quorate.base.protowire import bytes_field
 from quorate.errors import RpcError
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
@@ -19,7 +20,7 @@ from quorate.proxy.receiver import FRAGMENT_BYTES, Update
 from quorate.proxy.upstream import Upstream
 from quorate.proxy.watch import WatchStream
 from quorate.wire.headers import Field
-from quorate.wire.rpc import SHARED_WATCH, ServerCall
+from quorate.wire.rpc import LOGIN_ID_FIELD, SHARED_WATCH, ServerCall
 from tests.e2e.proxy.fakes import Call
 
 EXPIRED = errors.rpc_text(errors.INVALID_AUTH_TOKEN)
@@ -208,9 +209,28 @@ def test_watches_that_may_be_merged_carry_one_id_to_the_member(cluster: Cluster)
     for metadata, key in (({"token": b"a"}, b"k"), ({"token": b"b"}, b"k"), ({"token": b"a"}, b"l"), ({}, b"k")):
         cluster.request(cluster.connect(**metadata), create_request=WatchCreateRequest(key=key))
     first, same_key, other_key, anonymous = (each.shared_id for each in cluster.streams)
-    assert first == same_key != other_key
-    assert anonymous is None
+    assert first == same_key == anonymous != other_key
     assert first != Cluster(cluster.loop).hub.shared_id((b"k", b"", False))
+
+
+def test_only_watches_with_the_same_login_id_are_merged(cluster: Cluster) -> None:
+    clients = []
+    for token, login_id in ((b"", b""), (b"1", b"alice"), (b"2", b"bob"), (b"3", b"alice")):
+        clients.append(cluster.connect(token=token))
+        cluster.request(clients[-1], create_request=WatchCreateRequest(key=b"k"))
+        cluster.deliver(cluster.streams[-1], response(9, created=True) + bytes_field(LOGIN_ID_FIELD, login_id))
+        assert clients[-1].responses[0].SerializeToString() == response(9, created=True)
+    _, alice, _ = cluster.streams
+    cluster.deliver(alice, response(10, 10))
+    assert [each.seen for each in clients] == [[], [10], [], [10]]
+
+
+def test_client_that_must_log_in_again_learns_where_to_resume(cluster: Cluster) -> None:
+    client = cluster.watch(9, client=cluster.connect(token=b"old"))
+    cluster.deliver(cluster.streams[0], response(20))
+    cluster.deliver(cluster.streams[0], None)
+    cluster.deliver(cluster.streams[0], response(25, watch_id=-1, created=True, canceled=True, cancel_reason=EXPIRED))
+    assert (client.progress, client.sent.get_nowait().code) == ([(0, 20)], errors.UNAVAILABLE)
 
 
 def test_clients_resume_with_their_own_tokens(cluster: Cluster) -> None:

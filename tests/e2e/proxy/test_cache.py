@@ -12,7 +12,7 @@ def test_cache_evicts_oldest_responses_above_byte_limit(monkeypatch: pytest.Monk
     monkeypatch.setattr(cache, "clock_s", lambda: 0)
     kept = Cache()
     requests = [RangeRequest(key=b"%d" % number, revision=number % 2) for number in range(9)]
-    names = [name_of(b"", request) for request in requests]
+    names = [name_of(request) for request in requests]
     for name, request in zip(names, requests, strict=True):
         kept.add(name, request, b"x" * 3000, 0)
     assert [kept.get(name) is not None for name in names] == [False] * 6 + [True] * 3
@@ -30,10 +30,10 @@ def test_response_expires_a_second_after_its_request_was_sent(monkeypatch: pytes
     monkeypatch.setattr(cache, "clock_s", lambda: now_s)
     kept = Cache()
     request, other = RangeRequest(key=b"k", revision=revision), RangeRequest(key=b"other")
-    kept.add(name_of(b"", request), request, b"old", 100)
+    kept.add(name_of(request), request, b"old", 100)
     now_s = 100.99
-    assert kept.get(name_of(b"", request)) == b"old"
+    assert kept.get(name_of(request)) == b"old"
     now_s = 101
-    assert kept.get(name_of(b"", request)) is None
-    kept.add(name_of(b"", other), other, b"new", now_s)
+    assert kept.get(name_of(request)) is None
+    kept.add(name_of(other), other, b"new", now_s)
     assert len(kept) == 1

@@ -351,7 +351,11 @@ def test_cache_and_shared_watches_enforce_user_permissions(member: Member, proxy
     do("role", "add", "root")
     do("user", "grant-role", "root", "root")
     do("user", "add", "u:pw")
-    do("auth", "enable")
+    with BlockingClient(proxy.endpoint) as anonymous:
+        assert len(anonymous.range("secret", serializable=True).kvs) == 1
+        anonymous.auth_enable()
+        with pytest.raises(EtcdError, match="user name is empty"):
+            anonymous.range("secret", serializable=True)
     try:
         with (
             BlockingClient(proxy.endpoint, user="root", password="pw") as root,
@@ -368,6 +372,12 @@ def test_cache_and_shared_watches_enforce_user_permissions(member: Member, proxy
                 assert values(watch, 1) == ["y"]
             with pytest.raises(EtcdError, match="permission denied"):
                 user.put("secret", "z")
+            with BlockingClient(member.endpoint, user="root", password="pw") as direct:
+                direct.user_grant_role("u", "root")
+                assert len(user.range("secret", serializable=True).kvs) == 1
+                direct.user_revoke_role("u", "root")
+                with pytest.raises(EtcdError, match="permission denied"):
+                    user.range("secret", serializable=True)
     finally:
         do("--user=root:pw", "auth", "disable")
 

@@ -113,7 +113,7 @@ def test_cancelled_transaction_invalidates_cache() -> None:
     async def work(upstream: Upstream) -> None:
         kv = KvProxy(upstream, Namespace(b""), False)
         read = RangeRequest(key=b"k", serializable=True)
-        name = name_of(b"", read)
+        name = name_of(read)
         kv.cache.add(name, read, b"old", math.inf)
         assert kv.cache.get(name) == b"old"
         change = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k"))])

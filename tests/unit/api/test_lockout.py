@@ -1,16 +1,20 @@
-"""A simulated member ends the Watch and Observe streams of a user who has lost its permission, and no others."""
+"""A simulated member holds and then ends the Watch and Observe streams that have lost access, and no others."""
+
+import random
 
 import pytest
 
 from quorate import errors
 from quorate.api.lockout import STEP_CHECKS, Lockout
+from quorate.api.permit import Permit
+from quorate.base.protowire import FieldScanner
 from quorate.base.units import SECOND
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
-from quorate.proto.v3election_pb2 import LeaderRequest
+from quorate.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from quorate.sched.scheduler import MORE
 from quorate.server.shared.config import ServerConfig
-from quorate.wire.rpc import SHARED_WATCH
+from quorate.wire.rpc import LOGIN_ID_FIELD, SHARED_WATCH
 from tests.compat.auth.simulated import AUTH, KV, READ, WRITE, Call, SimulatedMember, member_with_auth
 
 WATCH, OBSERVE = "/etcdserverpb.Watch/Watch", "/v3electionpb.Election/Observe"
@@ -69,29 +73,208 @@ def test_streams_end_as_at_a_restart(method: str) -> None:
     assert len(member.server.watch_hub.streams) == 2
 
 
-def test_short_revocations_a_new_password_and_an_invalid_token_end_nothing() -> None:
+def regain(member: SimulatedMember, root: bytes) -> None:
+    member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="r"), root)
+
+
+def change_password(member: SimulatedMember, root: bytes) -> None:
+    member.call(AUTH + "UserChangePassword", pb.AuthUserChangePasswordRequest(name="u", password="pw"), root)
+
+
+def write(member: SimulatedMember, root: bytes, value: bytes = b"secret", key: bytes = b"a/leader") -> int:
+    member.call(KV + "Put", pb.PutRequest(key=key, value=value), root)
+    member.loop.settle()
+    return member.server.store.current_rev
+
+
+def leaked(calls: list[Call]) -> list[bool]:
+    return [b"secret" in b"".join(call.messages) for call in calls]
+
+
+def responses(call: Call) -> list[pb.WatchResponse]:
+    return [pb.WatchResponse.FromString(each) for each in call.messages]
+
+
+def progress(call: Call) -> list[tuple[int, int]]:
+    """Return the watch ID and revision of each progress notification."""
+    plain = [each for each in responses(call) if not (each.created or each.canceled or each.events)]
+    return [(each.watch_id, each.header.revision) for each in plain]
+
+
+@pytest.mark.parametrize("method", LOSSES)
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_no_value_is_sent_after_the_loss(method: str, new_leader: bool) -> None:
+    member, root, user = member_with_auth(ServerConfig(client_cert_auth=True))
+    calls = [*streams(member, root, user), *streams(member, root, name="u"), *streams(member, root, root)]
+    if new_leader:
+        member.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"a/leader"), root)
+    lose(member, root, method)
+    write(member, root)
+    member.loop.advance(15 * SECOND)
+    assert leaked(calls) == [False] * 4 + [True] * 2
+    assert [call.error for call in calls] == [errors.STOPPED] * 4 + [None] * 2
+    assert len(member.server.store.pins) == 0
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_observer_that_is_about_to_read_the_leader_waits_for_its_permission(returns: bool) -> None:
+    member, root, user = member_with_auth()
+    call = streams(member, root, user)[1]
+    member.begin(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"a/leader"), root)
+    member.loop.run_until(lambda: member.server.watch_hub.events > 0)
+    member.server.auth.user_revoke_role("u", "r")
+    write(member, root)
+    member.loop.advance(SECOND)
+    assert leaked([call]) == [False]
+    if returns:
+        regain(member, root)
+    member.loop.advance(15 * SECOND)
+    assert (leaked([call]), call.ended) == ([returns], not returns)
+
+
+def test_watch_that_is_catching_up_gets_no_more_history() -> None:
+    member, root, user = member_with_auth()
+    first = write(member, root)
+    call = open_stream(member, WATCH, create(b"b"), {b"token": user})
+    call.receive(create(b"a/leader", start_revision=first))
+    member.server.auth.user_revoke_role("u", "r")
+    member.loop.advance(SECOND)
+    assert leaked([call]) == [False]
+
+
+def test_held_watch_reports_no_progress_and_delays_no_other_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorate.member.host.DEFAULT_PROGRESS_NS", SECOND)
+    member, root, user = member_with_auth()
+    grant_separately(member, root, "x")
+    call = open_stream(member, WATCH, create(b"a/leader", progress_notify=True), {b"token": user})
+    call.receive(create(b"x"))
+    lose(member, root)
+    held = write(member, root)
+    write(member, root, b"permitted", b"x")
+    call.receive(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    member.loop.advance(4 * SECOND)
+    assert [event.kv.value for each in responses(call) for event in each.events] == [b"permitted"]
+    assert all(revision < held for _, revision in progress(call))
+    assert member.loop.scheduler.waiting() == 0
+    regain(member, root)
+    member.loop.advance(3 * SECOND)
+    assert (leaked([call]), progress(call)[-1]) == ([True], (0, held + 1))
+
+
+@pytest.mark.parametrize("physical", [False, True])
+def test_compaction_waits_for_a_held_watch(physical: bool) -> None:
+    member, root, user = member_with_auth()
+    call = streams(member, root, user)[0]
+    lose(member, root)
+    revisions = [write(member, root) for _ in range(3)]
+    compaction = member.begin(KV + "Compact", pb.CompactionRequest(revision=revisions[-1], physical=physical), root)
+    member.loop.advance(5 * SECOND)
+    regain(member, root)
+    member.finish(compaction)
+    member.loop.advance(SECOND)
+    assert [event.kv.mod_revision for each in responses(call) for event in each.events] == revisions
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_short_revocations_delay_events_and_lose_none(seed: int) -> None:
+    rng = random.Random(seed)
+    member, root, user = member_with_auth()
+    calls, written = streams(member, root, user), []
+    for _ in range(8):
+        for change in (lose, regain):
+            change(member, root)
+            member.loop.settle()
+            before = [len(call.messages) for call in calls]
+            for _ in range(rng.randrange(3)):
+                written.append(b"<%d>" % len(written))
+                write(member, root, written[-1])
+            member.loop.advance(rng.choice([0, 1, 5]) * SECOND)
+            assert change is regain or [len(call.messages) for call in calls] == before
+    member.loop.advance(SECOND)
+    assert [event.kv.value for each in responses(calls[0]) for event in each.events] == written
+    assert [LeaderResponse.FromString(each).kv.value for each in calls[1].messages] == [b"", *written]
+    assert served_later(member, calls) == [True, True]
+
+
+def test_expired_token_ends_nothing() -> None:
     member, root, user = member_with_auth()
     calls = streams(member, root, user)
-    member.call(AUTH + "UserChangePassword", pb.AuthUserChangePasswordRequest(name="u", password="new"), root)
-    assert member.error(KV + "Range", pb.RangeRequest(key=b"a"), user) is errors.INVALID_AUTH_TOKEN
-    for _ in range(4):
-        lose(member, root)
-        member.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"a/leader"), root)  # the leader changes
-        member.loop.advance(5 * SECOND)
-        member.call(KV + "Put", pb.PutRequest(key=b"a/leader"), root)
-        member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="r"), root)
+    member.server.access.tokens.drop_user("u")
+    grant_separately(member, root, "x")
     assert served_later(member, calls) == [True, True]
+
+
+def test_new_password_ends_the_streams_with_a_token_and_tells_where_to_resume() -> None:
+    member, root, user = member_with_auth(ServerConfig(client_cert_auth=True))
+    calls = [*streams(member, root, user), *streams(member, root, name="u")]
+    before = write(member, root, key=b"other")
+    change_password(member, root)
+    write(member, root)
+    calls += streams(member, root, member.log_in("u"))
+    member.loop.advance(2 * SECOND)
+    assert leaked(calls[:4]) == [False, False, True, True]
+    assert [call.error for call in calls] == [errors.STOPPED] * 2 + [None] * 4
+    assert progress(calls[0]) == [(0, before)]
+
+
+def test_new_password_ends_a_stream_only_after_a_short_revocation() -> None:
+    member, root, user = member_with_auth()
+    calls = streams(member, root, user)
+    change_password(member, root)
     lose(member, root)
+    member.loop.advance(5 * SECOND)
+    assert not any(call.ended for call in calls)
+    regain(member, root)
     assert served_later(member, calls) == [False, False]
+    assert all(call.ended for call in calls)
 
 
-def test_streams_from_before_auth_enable_continue() -> None:
+def test_new_user_with_the_same_name_does_not_revive_a_stream() -> None:
+    member, root, user = member_with_auth()
+    calls = streams(member, root, user)
+    lose(member, root, "UserDelete")
+    member.add_user("u", "r", token=root)
+    write(member, root)
+    member.loop.advance(15 * SECOND)
+    assert (leaked(calls), [call.error for call in calls]) == ([False] * 2, [errors.STOPPED] * 2)
+
+
+@pytest.mark.parametrize(
+    ("metadata", "canceled"), [({}, [0]), ({b"hasleader": b"true"}, []), ({SHARED_WATCH: b"1"}, [])]
+)
+def test_new_password_cancels_only_the_watches_of_etcds_proxy(metadata: dict, canceled: list[int]) -> None:
+    member, root, user = member_with_auth()
+    call = open_stream(member, WATCH, create(b"a", prev_kv=True, progress_notify=True), {b"token": user, **metadata})
+    change_password(member, root)
+    member.loop.advance(5 * SECOND)
+    assert (denied(call), call.error) == (canceled, errors.STOPPED)
+
+
+def test_auth_enable_stops_open_streams_unless_their_certificate_is_permitted() -> None:
     member, root, _ = member_with_auth(ServerConfig(client_cert_auth=True))
     member.call(AUTH + "AuthDisable", pb.AuthDisableRequest(), root)
-    calls = [*streams(member, b""), *streams(member, b"", name="u")]
+    calls = [*streams(member, b""), *streams(member, b"", name="unknown"), *streams(member, b"", name="u")]
+    before = member.server.store.current_rev
     member.enable()
-    lose(member, member.log_in("root"), "UserDelete")
-    assert served_later(member, calls) == [True] * 4
+    root = member.log_in("root")
+    write(member, root)
+    assert leaked(calls) == [False] * 4 + [True] * 2
+    assert served_later(member, calls[4:]) == [True, True]
+    assert (leaked(calls[:4]), progress(calls[0])) == ([False] * 4, [(0, before)])
+    assert [call.error for call in calls] == [errors.STOPPED] * 4 + [None] * 2
+    lose(member, root)
+    assert served_later(member, calls[4:]) == [False, False]
+
+
+def test_watch_that_was_added_while_authentication_was_disabled_is_checked() -> None:
+    member, root, user = member_with_auth()
+    call = streams(member, root, user)[0]
+    member.call(AUTH + "AuthDisable", pb.AuthDisableRequest(), root)
+    call.receive(create(b"x"))
+    member.enable()
+    write(member, member.log_in("root"), key=b"x")
+    member.loop.advance(15 * SECOND)
+    assert (leaked([call]), denied(call), call.ended) == ([False], [1], False)
 
 
 def test_nothing_ends_while_authentication_is_disabled() -> None:
@@ -165,19 +348,21 @@ def test_stream_whose_watches_are_all_denied_ends_without_cancellations() -> Non
     assert (denied(call), call.error) == ([], errors.STOPPED)
 
 
-@pytest.mark.parametrize(
-    ("key", "shared_id", "continues"), [(b"a/leader", b"1", True), (b"a/leader", b"2", False), (b"x", b"1", False)]
-)
-def test_shared_watch_continues_only_for_another_user_who_may_read_it(key, shared_id, continues) -> None:
+def test_proxy_gets_one_login_id_for_each_user_and_password() -> None:
     member, root, user = member_with_auth()
-    member.add_role("other", (READ, key, b""), token=root)
-    member.add_user("v", "other", token=root)
-    shared = open_stream(member, WATCH, create(b"a/leader"), {b"token": user, SHARED_WATCH: b"1"})
-    open_stream(member, WATCH, create(key), {b"token": member.log_in("v"), SHARED_WATCH: shared_id}).reset()
-    lose(member, root)
-    assert served_later(member, [shared]) == [continues]
-    member.call(AUTH + "UserDelete", pb.AuthUserDeleteRequest(name="v"), root)
-    assert served_later(member, [shared]) == [False]
+
+    def login_id(token: bytes, shared: bool = True) -> bytes:
+        call = open_stream(member, WATCH, create(b"a"), {b"token": token} | ({SHARED_WATCH: b"1"} if shared else {}))
+        fields, found = FieldScanner(call.messages[0]), b""
+        while fields.next():
+            found = fields.content() if fields.number == LOGIN_ID_FIELD else found
+        return found
+
+    first = login_id(user)
+    assert first == login_id(member.log_in("u")) != login_id(root)
+    assert login_id(user, shared=False) == b""
+    change_password(member, root)
+    assert login_id(member.log_in("u")) not in (first, b"")
 
 
 def test_streams_are_checked_again_at_auth_enable() -> None:
@@ -250,9 +435,8 @@ def test_100_000_watches_are_checked_in_many_steps() -> None:
     member, _, _ = member_with_auth()
     lockout, call, loop = Lockout(member.server), Call(), member.loop
     call.user = "u"
-    for number in range(100_000):
-        lockout.add(call, number, b"a", b"")
-    lockout.add(call, 100_000, b"x", b"")
+    ranges = [(b"a", b"")] * 100_000 + [(b"x", b"")]
+    Permit(member.server, lockout.revocations, call, lambda: ranges).accept()
     lockout.revoked("u", [(b"x", b"")])
     loop.advance(7 * SECOND + SECOND // 2)
     loop.run_until(loop.scheduler.busy)

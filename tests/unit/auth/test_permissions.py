@@ -360,7 +360,7 @@ def test_existing_watch_ends_soon_after_its_permission_is_revoked() -> None:
     watch = member.stream("/etcdserverpb.Watch/Watch", create(b"a", b"c"), token=user)
     member.call(AUTH + "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="r"), root)
     member.call(KV + "Put", pb.PutRequest(key=b"a"), root)
-    assert len(watch.take(pb.WatchResponse)[-1].events) == 1
+    assert not any(each.events for each in watch.take(pb.WatchResponse))
     watch.receive(create(b"a"))
     assert watch.take(pb.WatchResponse)[-1].canceled
     member.loop.advance(15_000_000_000)

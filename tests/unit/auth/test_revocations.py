@@ -26,9 +26,8 @@ def keys_in(key: bytes, end: bytes) -> list[bytes]:
 
 
 class Stream:
-    def __init__(self, user: str, shared: tuple[bytes, bytes] | None) -> None:
+    def __init__(self, user: str) -> None:
         self.user = user
-        self.shared = shared  # the only range of a proxy's stream
         self.ranges: dict[int, tuple[bytes, bytes]] = {}
 
 
@@ -49,8 +48,6 @@ class Model:
         self.auth.on_revoked = lambda user, grants: self.machine.revoke(self.now, user, grants)
         self.streams: list[Stream] = []
         self.last_readable: dict[tuple[str, bytes], int] = {}
-        self.joined: dict[object, set[str]] = {}  # by shared range: all of its users
-        self.entitled: dict[object, set[str]] = {}  # those of them that never lost the range for more than 5 s
 
     def change(self, auth: AuthStore) -> None:
         user, role, (key, end) = map(self.rng.choice, (USERS, ROLES, RANGES))
@@ -71,20 +68,15 @@ class Model:
 
     def watch(self) -> None:
         keys = self.rng.choice(RANGES)
-        new = Stream(self.rng.choice(USERS), self.rng.choice([None, keys]))
-        stream = self.rng.choice([new, *[each for each in self.streams[-2:] if not each.shared]])
+        new = Stream(self.rng.choice(USERS))
+        stream = self.rng.choice([new, *self.streams[-2:]])
         if self.auth.read_error(self.auth.info(stream.user), *keys):
             return
-        if stream.shared:
-            if not any(each.shared == keys for each in self.streams):
-                self.joined[keys], self.entitled[keys] = set(), set()
-            self.joined[keys].add(stream.user)
-            self.entitled[keys].add(stream.user)
         if stream is new:
             self.streams.append(stream)
         range_id = self.rng.randrange(3)
         stream.ranges[range_id] = keys
-        self.machine.add(stream, stream.user, repr(keys).encode() if stream.shared else None, range_id, keys)
+        self.machine.add(stream, stream.user)
 
     def act(self) -> None:
         draw = self.rng.random()
@@ -100,10 +92,9 @@ class Model:
             stream = self.rng.choice(self.streams)
             if draw < 0.975:
                 stream.ranges.pop(0, None)
-                self.machine.cancel(stream, 0)
             else:
                 self.streams.remove(stream)
-                self.machine.close(stream)
+                self.machine.remove(stream, stream.user)
         self.observe()
 
     def observe(self) -> None:
@@ -111,8 +102,6 @@ class Model:
             for key in SAMPLES:
                 if not self.auth.read_error(self.auth.info(user), key, b""):
                     self.last_readable[user, key] = self.now
-        for keys, users in self.entitled.items():
-            users -= {user for user in users if self.denied_ns(user, [keys]) > 5 * SECOND}
 
     def denied_ns(self, user: str, ranges) -> int:
         return max((self.now - self.last_readable[user, key] for each in ranges for key in keys_in(*each)), default=0)
@@ -122,20 +111,17 @@ class Model:
         self.observe()
         for _ in range(self.rng.choice([0, 1, 2, 8])):
             self.act()
-        for stream in self.machine.sweep(self.now):
-            if stream is not None:
+        for found in self.machine.sweep(self.now):
+            if found is not None and not all(map(found[1].covers, found[0].ranges.values())):
+                stream = found[0]
                 self.streams.remove(stream)
-                self.machine.close(stream)
+                self.machine.remove(stream, stream.user)
                 self.ended += 1
-                if stream.shared:
-                    assert not self.entitled[stream.shared], "another user of the proxy has lost its watch"
-                else:
-                    assert self.denied_ns(stream.user, stream.ranges.values()) > 5 * SECOND, "ended too early"
+                assert self.denied_ns(stream.user, stream.ranges.values()) > 5 * SECOND, "ended too early"
             if self.rng.random() < 0.2:
                 self.act()
         for stream in self.streams:
-            users = self.joined[stream.shared] if stream.shared else [stream.user]
-            assert min(self.denied_ns(user, stream.ranges.values()) for user in users) < 10 * SECOND, "still open"
+            assert self.denied_ns(stream.user, stream.ranges.values()) < 10 * SECOND, "still open"
 
 
 @pytest.mark.tier("ci")
@@ -149,7 +135,7 @@ def test_stream_ends_if_and_only_if_its_keys_stay_unreadable(seeds: range) -> No
             model.second()
         ended += model.ended
         for stream in model.streams:
-            model.machine.close(stream)
+            model.machine.remove(stream, stream.user)
         assert not any(model.machine.sweep(model.now + 10 * SECOND))
         assert not model.machine.is_pending()
         for user in USERS:  # users without streams are forgotten
@@ -162,9 +148,20 @@ def test_grant_during_a_sweep_counts() -> None:
     model = Model(0)
     model.auth.user_add(pb.AuthUserAddRequest(name="late"))
     for stream in ("first", "second"):
-        model.machine.add(stream, "late", None, 0, RANGES[0])
+        model.machine.add(stream, "late")
     model.machine.revoke(0, "late", RANGES)
-    ended = filter(None, model.machine.sweep(10 * SECOND))
+    swept = filter(None, model.machine.sweep(10 * SECOND))
+    ended = (stream for stream, readable in swept if not readable.covers(RANGES[0]))
     assert next(ended) == "first"
     model.auth.user_grant_role("late", "root")
     assert not list(ended)
+
+
+def test_password_that_changes_in_a_snapshot_is_reported() -> None:
+    model, reported = Model(0), []
+    model.auth.on_password = reported.append
+    model.auth.on_changed = lambda: reported.append("changed")
+    model.leader.recover()
+    model.leader.user_change_password(pb.AuthUserChangePasswordRequest(name="root", password="new"))
+    model.auth.recover()
+    assert reported == ["root", "changed"]

@@ -51,7 +51,7 @@ class Buckets:
     def range(self, bucket: bytes, start: bytes, end: bytes, limit: int = 0) -> Rows:
         order = self.order.get(bucket, [])
         low = bisect_left(order, start)
-        high = bisect_left(order, end)
+        high = bisect_left(order, end) if end else len(order)
         if limit:
             high = min(high, low + limit)
         values = self.values.get(bucket, {})

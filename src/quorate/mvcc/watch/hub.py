@@ -9,6 +9,7 @@ A watcher is in one of three states, and in at most one container:
                                   the write is not sent: the sink is full, the        UNSYNCED
                                   key has too many watchers, or the write is large
                                   or applied in chunks
+                                  the sink does not permit the write's events         UNSYNCED
                                   a snapshot replaces the store                       UNSYNCED
     UNSYNCED   its stream's queue a batch from the history is sent                    UNSYNCED
                                   it has all revisions, and no write is in progress   SYNCED
@@ -23,7 +24,8 @@ one response, within the same limits as a batch from the history. etcd merges re
 Its Go client spends about 8 microseconds on a response, so fewer responses are what makes a fan-out faster.
 
 A stream with unsynced watchers is a job of its client, and pins the history that they need (see `pins`). They take
-turns, one batch each (see `catch_up`).
+turns, one batch each (see `catch_up`). An unsynced watcher that its sink does not permit is *withheld*: it keeps its
+place in the history, but takes no turn until `permissions_changed`.
 """
 
 from collections import OrderedDict
@@ -103,6 +105,7 @@ class WatchHub:
         self.streams: dict[int, WatchStream] = {}  # by serial
         self.synced = WatcherGroup()
         self.serial = 0  # the last one given to a stream or watcher
+        self.epoch = 0  # counts `permissions_changed`, after which a watcher is checked before its next event
         self.step_cost = step_cost
         self.deferring = False  # watchers will read the transaction in progress from the history
         self.events = 0  # sent so far
@@ -134,6 +137,15 @@ class WatchHub:
 
     def slow_watchers(self) -> int:
         return sum([len(stream.unsynced) for stream in self.streams.values()])
+
+    def permissions_changed(self) -> None:
+        """Ask the sinks again whether they permit their watchers. No sink is called from here."""
+        self.epoch += 1
+        for stream in self.streams.values():
+            if stream.withheld:
+                stream.unsynced.update(stream.withheld)
+                stream.withheld.clear()
+                stream.wake()
 
     def previous(self, watchers: list[Watcher], key: bytes) -> bytes | None:
         """Return a key's record before the transaction in progress, if one of the key's watchers needs it now."""
@@ -220,7 +232,11 @@ class WatchHub:
             if watcher.state != SYNCED:
                 continue  # it is left to the history, or its sink has closed the stream
             stream = self.streams[watcher.stream]
-            if cost >= self.step_cost or not (stream.sink.ready() or stream.sink.reserve(_pending_bytes(watcher))):
+            if (
+                cost >= self.step_cost
+                or (watcher.permitted_epoch != self.epoch and not stream.permits(watcher))
+                or not (stream.sink.ready() or stream.sink.reserve(_pending_bytes(watcher)))
+            ):
                 self._unsync([watcher], watcher.first_rev)
                 continue
             events, watcher.pending = watcher.pending, []
@@ -267,7 +283,8 @@ class WatchStream(Job):
         self.sink = sink
         self.watchers: dict[int, Watcher] = {}  # by watch id; compacted ones stay until they are canceled
         self.unsynced: OrderedDict[int, Watcher] = OrderedDict()  # by watch id, in turn
-        self.pin = _StreamPin(hub, sink, self.unsynced)
+        self.withheld: dict[int, Watcher] = {}  # by watch id; unsynced too, but not in `unsynced`
+        self.pin = _StreamPin(hub, sink, self.unsynced, self.withheld)
         self._hub = hub
         self._batch: Batch | None = None  # of the first unsynced watcher
         self._waiting = 0  # how many unsynced watchers in a row could not continue
@@ -334,6 +351,13 @@ class WatchStream(Job):
         """Return whether there are watchers and all are in sync; the caller may then announce the current revision."""
         return bool(self.watchers) and all(self.in_sync(watch_id) for watch_id in self.watchers)
 
+    def permits(self, watcher: Watcher) -> bool:
+        """Return whether a watcher may get events."""
+        if watcher.permitted_epoch != self._hub.epoch and not self.sink.permits(watcher):
+            return False
+        watcher.permitted_epoch = self._hub.epoch
+        return True
+
     def wake(self) -> None:
         """Schedule the stream if it has work to do."""
         if not self._scheduled and (self.unsynced or (self._closed and self.watchers)):
@@ -368,10 +392,17 @@ class WatchStream(Job):
     def _dequeue(self, watcher: Watcher) -> None:
         if self._batch is not None and next(iter(self.unsynced)) == watcher.watch_id:
             self._drop_batch()
-        if self.unsynced.pop(watcher.watch_id, None) is not None and not self.unsynced:
+        queued = self.unsynced.pop(watcher.watch_id, None) or self.withheld.pop(watcher.watch_id, None)
+        if queued is not None and not self.unsynced and not self.withheld:
             self._hub.history.pins.remove(self.pin)
-            self.pin.lost = False
+            self.pin.lost = self.pin.was_withheld = False
             self._waiting_ns = 0
+
+    def _withhold(self, watcher: Watcher) -> None:
+        """Take the first unsynced watcher out of the queue."""
+        self._drop_batch()
+        self.withheld[watcher.watch_id] = self.unsynced.pop(watcher.watch_id)
+        self.pin.was_withheld = True
 
     def _drop_batch(self) -> None:
         if self._batch is not None:
@@ -431,6 +462,9 @@ class WatchStream(Job):
             return 0
         if watcher.min_rev > history.current_rev:
             return 0 if self._sync(watcher) else self._skip(watcher)
+        if not self.permits(watcher):
+            self._withhold(watcher)
+            return 0
         batch = self._batch = self._batch or hub.batches.open(watcher)
         cost = 0 if batch.next else hub.batches.read(batch)
         if cost < 0:
@@ -470,18 +504,22 @@ class WatchStream(Job):
 class _StreamPin(Pin):
     """Keeps what a stream's unsynced watchers need, previous values included, as long as the client keeps reading."""
 
-    def __init__(self, hub: WatchHub, sink: WatchSink, unsynced: OrderedDict[int, Watcher]) -> None:
+    def __init__(
+        self, hub: WatchHub, sink: WatchSink, unsynced: OrderedDict[int, Watcher], withheld: dict[int, Watcher]
+    ) -> None:
         super().__init__(_STALE)
         self.for_backup = False  # the stream belongs to the member's backup agent
+        self.was_withheld = False  # the member has made a watcher lag, and the stream has not caught up since
         self._hub = hub
         self.sink = sink
         self._unsynced = unsynced
+        self._withheld = withheld
         self._waiting_bytes = 0  # in the sink when a compaction last asked,
         self._asked_ns = 0  # and when that was
         self._read_ns = 0  # when the client was last seen to read
 
     def on_urgent(self) -> bool:
-        return self.for_backup
+        return self.for_backup or self.was_withheld
 
     def renew(self) -> None:
         self.rev = _STALE
@@ -490,7 +528,8 @@ class _StreamPin(Pin):
     def on_compaction_waiting(self) -> None:
         history = self._hub.history
         if self.rev == _STALE:
-            needed = [each.min_rev for each in self._unsynced.values() if each.min_rev >= history.pins.deleted_rev]
+            watchers = [*self._unsynced.values(), *self._withheld.values()]
+            needed = [each.min_rev for each in watchers if each.min_rev >= history.pins.deleted_rev]
             self.rev = min(needed) - 1 if needed else history.current_rev
         now_ns, waiting = history.loop.monotonic_ns(), self.sink.waiting_bytes()
         if self.sink.ready() or waiting < self._waiting_bytes or now_ns - self._asked_ns > limits.STALLED_WATCH_NS:

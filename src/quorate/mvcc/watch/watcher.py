@@ -39,6 +39,10 @@ class WatchSink:
         """Return whether a synced watcher's response of `size` bytes may be queued although the sink is not ready."""
         return False
 
+    def permits(self, watcher: Watcher) -> bool:  # noqa: ARG002
+        """Return whether a watcher may get events. The answer is valid until `WatchHub.permissions_changed`."""
+        return True
+
     def waiting_bytes(self) -> int:
         """Return the bytes that the client has not read. If there are any, call `WatchStream.wake` when it has."""
         return 0
@@ -77,6 +81,7 @@ class Watcher:
         self.no_delete = FILTER_NO_DELETE in filters
         self.prev_kv = prev_kv
         self.state = UNSYNCED
+        self.permitted_epoch = -1  # the hub's `epoch` when the sink last permitted it
         self.skipped = 0  # records of other keys that its catch-up has scanned; see `catch_up`
         self.waiting_ns = 0  # since when it waits for the budget `watch_revisions`; see `WatchStream._waits_for`
         self.pending: list[bytes] = []  # its events that the hub has yet to send,
