@@ -9,7 +9,6 @@ unless $QUORATE_NAMESERVER names a server ("127.0.0.1:5353"). Every call blocks.
 Source: etcd's client/pkg/srv/srv.go, Go's net package (LookupSRV, ResolveTCPAddr).
 """
 
-import io
 import os
 import socket
 from collections.abc import Sequence
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from quorate.base.addresses import Address, parse_address
+from quorate.base.resolv_conf import ResolvConf, read_resolv_conf
 
 if TYPE_CHECKING:
     from dns.resolver import Answer, Resolver
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 NAMESERVER_VARIABLE: Final = "QUORATE_NAMESERVER"
 HOSTS_FILE: Final = "/etc/hosts"
 RESOLV_CONF: Final = "/etc/resolv.conf"
-QUERY_TIMEOUT_S: Final = 5.0
-LOOKUP_TIMEOUT_S: Final = 10.0
+PORT: Final = 53
+UDP_BYTES: Final = 1232  # the largest response that Go asks for
 MEMBERS: Final = "etcd-server"
 CLIENTS: Final = "etcd-client"
 
@@ -135,52 +135,45 @@ class Names:
         import dns.exception
         import dns.resolver
 
-        resolver, where = self._resolver()
+        conf = ResolvConf() if self.nameserver else read_resolv_conf(RESOLV_CONF)
+        resolver, reason = self._resolver(conf), "no such host"
         # Go tries the next name after any failure, but dnspython only after NXDOMAIN.
-        for each in _names_to_try(name, resolver):
+        for each in filter(_is_valid, conf.names_to_try(name)):
             try:
-                return resolver.resolve(each, kind)
+                return resolver.resolve(each, kind, tcp=conf.use_tcp)
             except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
                 reason = "no such host"
             except dns.exception.Timeout:
                 reason = "i/o timeout"
             except dns.exception.DNSException:
                 reason = "server misbehaving"
-        raise LookupFailedError(f"lookup {name}{where}: {reason}")
+        server = join_host_port(str(resolver.nameservers[0]), resolver.port)
+        raise LookupFailedError(f"lookup {name} on {server}: {reason}")
 
-    def _resolver(self) -> tuple[Resolver, str]:
-        """Return the resolver, and its server's address as a suffix for error messages."""
+    def _resolver(self, conf: ResolvConf) -> Resolver:
         import dns.resolver
 
+        host, _, port = self.nameserver.rpartition(":")
         resolver = dns.resolver.Resolver(configure=False)
-        if self.nameserver:
-            host, _, port = self.nameserver.rpartition(":")
-            resolver.nameservers = [host.strip("[]")]
-            resolver.port = int(port)
-        else:
-            try:
-                with open(RESOLV_CONF, errors="replace") as file:
-                    resolver.read_resolv_conf(io.StringIO("".join(filter(_is_usable, file))))
-            except OSError, dns.resolver.NoResolverConfiguration:
-                resolver.nameservers = ["127.0.0.1"]
-        resolver.timeout = QUERY_TIMEOUT_S
-        resolver.lifetime = LOOKUP_TIMEOUT_S
-        return resolver, f" on {join_host_port(str(resolver.nameservers[0]), resolver.port)}"
+        resolver.nameservers = [host.strip("[]")] if self.nameserver else conf.servers or ["127.0.0.1"]
+        resolver.port = int(port) if self.nameserver else PORT
+        resolver.rotate = conf.rotate
+        resolver.timeout = conf.timeout_s
+        resolver.lifetime = conf.timeout_s * conf.attempts * len(resolver.nameservers)
+        resolver.use_edns(0, 0, UDP_BYTES)
+        return resolver
 
 
-def _is_usable(line: str) -> bool:
-    """Return False for a `nameserver` line without an address. Go skips it, but dnspython raises ValueError."""
-    words = line.split()
-    return words[:1] != ["nameserver"] or (len(words) > 1 and parse_address(words[1]) is not None)
+def _is_valid(name: str) -> bool:
+    """Return whether DNS can encode a name. A search domain may give it an empty label, or make it too long."""
+    import dns.exception
+    import dns.name
 
-
-def _names_to_try(name: str, resolver: Resolver) -> list[str]:
-    """Return the absolute names that a name may stand for, in order (Go: dnsConfig.nameList)."""
-    if name.endswith("."):
-        return [name]
-    searched = [f"{name}.{domain}" for domain in map(str, resolver.search or [resolver.domain]) if domain != "."]
-    ndots = 1 if resolver.ndots is None else resolver.ndots
-    return [f"{name}.", *searched] if name.count(".") >= ndots else [*searched, f"{name}."]
+    try:
+        dns.name.from_text(name)
+    except dns.exception.DNSException, ValueError:
+        return False
+    return True
 
 
 def _names_in_hosts_file(address: Address) -> list[str]:

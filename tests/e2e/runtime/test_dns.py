@@ -1,5 +1,8 @@
 """SRV and address lookups against a name server on loopback."""
 
+from unittest.mock import Mock
+
+import dns.resolver
 import pytest
 
 from quorate.base.dns import LookupFailedError, Names, Service, initial_members, service_of
@@ -106,8 +109,34 @@ def test_lookup_tries_each_search_domain_after_any_failure(ndots, order, tmp_pat
     monkeypatch.setattr("quorate.base.dns.RESOLV_CONF", tmp_path / "resolv.conf")
     records = {(names[0], "A"): ["127.0.0.9"], (names[1], "SRV"): None, (names[2], "SRV"): ["0 0 1 m1.a.test."]}
     with dns_server(records) as server:
-        resolver, where = Names("")._resolver()
-        resolver.port = int(server.address.rpartition(":")[2])
-        monkeypatch.setattr(Names, "_resolver", lambda _: (resolver, where))
+        monkeypatch.setattr("quorate.base.dns.PORT", int(server.address.rpartition(":")[2]))
         assert Names("").services("x", "a.test") == [Service("m1.a.test.", 1, 0, 0)]
         assert server.asked == [(names[each], "SRV") for each in order]
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["search .home.test", "domain a..test", f"search {'x' * 64}.test", "search \\ \ufffd", "options timeout: ndots:x"],
+)
+def test_invalid_line_in_resolv_conf_does_not_stop_a_lookup(line, tmp_path, monkeypatch) -> None:
+    (tmp_path / "resolv.conf").write_text(f"nameserver 127.0.0.1\noptions ndots:5\n{line}\n")
+    monkeypatch.setattr("quorate.base.dns.RESOLV_CONF", tmp_path / "resolv.conf")
+    with dns_server({("_x._tcp.a.test", "SRV"): ["0 0 1 m1.a.test."]}) as server:
+        monkeypatch.setattr("quorate.base.dns.PORT", int(server.address.rpartition(":")[2]))
+        assert Names("").services("x", "a.test") == [Service("m1.a.test.", 1, 0, 0)]
+
+
+@pytest.mark.parametrize(
+    ("options", "tcp", "timeout_s", "total_s"),
+    [("", False, 5, 30), ("use-vc timeout:1", True, 1, 6), ("edns0 timeout:0 attempts:3", False, 1, 9)],
+)
+def test_query_has_the_options_of_resolv_conf(options, tcp, timeout_s, total_s, tmp_path, monkeypatch) -> None:
+    def resolve(resolver, *_, **given):
+        assert (given["tcp"], resolver.timeout, resolver.lifetime) == (tcp, timeout_s, total_s)
+        assert (resolver.edns, resolver.payload) == (0, 1232)
+        return Mock(rrset=None)
+
+    (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n" * 4 + f"options {options}\n")
+    monkeypatch.setattr("quorate.base.dns.RESOLV_CONF", tmp_path / "resolv.conf")
+    monkeypatch.setattr(dns.resolver.Resolver, "resolve", resolve)
+    assert Names("").services("x", "a.test") == []
