@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 
 from quorate.base.bugs import stack_of
+from quorate.cli.etcd.logger import build_log
+from quorate.cli.etcd.values import Values
 from quorate.runtime.log.outputs import FileOutput, JournalOutput, Output, RotatingOutput, Rotation, open_outputs
 from quorate.runtime.log.zap import ZapLog
 from tests.support.oracle import ROOT
@@ -267,3 +269,38 @@ def test_stack_trace_ends_with_exception_message() -> None:
     with pytest.raises(ValueError, match="why") as caught:
         raise ValueError("why")
     assert stack_of(caught.value).endswith("ValueError: why")
+
+
+def rotating_log(path: Path, rotation: str) -> ZapLog:
+    given = {"log-outputs": [str(path)], "enable-log-rotation": True, "log-rotation-config-json": rotation}
+    return build_log(Values(given, set(given), from_file=False))
+
+
+def test_rotated_log_that_cannot_be_opened_is_reported_and_opened_later(tmp_path: Path, capfd) -> None:
+    (tmp_path / "logs").touch()
+    log = rotating_log(tmp_path / "logs/etcd.log", '{"maxsize":1}')
+    assert f"open {tmp_path}/logs/etcd.log: not a directory" in capfd.readouterr().err
+    log.info("a.go", "dropped")
+    (tmp_path / "logs").unlink()
+    log.info("a.go", "written")
+    log.close()
+    assert '"written"' in (tmp_path / "logs/etcd.log").read_text()
+
+
+def test_rotated_log_returns_after_its_directory_was_deleted(tmp_path: Path) -> None:
+    path = tmp_path / "logs/etcd.log"
+    output = RotatingOutput(str(path), Rotation())
+    path.unlink()
+    path.parent.rmdir()
+    assert output.write(b"line\n")
+    output.close()
+    assert path.read_text() == "line\n"
+
+
+@pytest.mark.parametrize("rotation", ['{"maxsize":1,"MaxSize":null,"maxage":null,"compress":null}', '{"maxsize":-1}'])
+def test_rotation_accepts_null_fields_and_a_negative_size(tmp_path: Path, rotation: str) -> None:
+    log = rotating_log(tmp_path / "etcd.log", rotation)
+    log.info("a.go", "first")
+    log.info("a.go", "second")
+    log.close()
+    assert os.listdir(tmp_path) == ["etcd.log"]

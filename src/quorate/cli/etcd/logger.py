@@ -7,9 +7,10 @@ from quorate.base.gotext import quote
 from quorate.cli.etcd.values import SettingError, Values
 from quorate.cli.framework.program import ExitError
 from quorate.errors import path_error, reason_of
-from quorate.runtime.log.outputs import JOURNAL, JOURNAL_SOCKET, Rotation, open_outputs
+from quorate.runtime.log.outputs import JOURNAL, JOURNAL_SOCKET, RotatingOutput, Rotation, open_outputs
 from quorate.runtime.log.zap import LEVELS, ZapLog
 
+_CALLER: Final = "embed/config_logging.go"
 _JSON_VALUE: Final = "looking for beginning of value"
 _JSON_PLACES: Final = {
     "Expecting property name": "looking for beginning of object key string",
@@ -42,12 +43,19 @@ def build_log(values: Values) -> ZapLog:
     if form not in ("json", "console"):
         raise SettingError(f"unknown log format: {form}, supported values json, console")
     try:
-        return ZapLog(open_outputs(outputs, rotation), level, form == "console")
+        opened = open_outputs(outputs, rotation)
     except OSError as error:
         if JOURNAL in outputs:
             where = f"dial unixgram {JOURNAL_SOCKET}: connect: {reason_of(error)}"
             raise SettingError(f"can't find journal ({where})") from None
         raise SettingError(f'open sink "{error.filename}": {path_error("open", "", error)}') from None
+    for output in opened:
+        if isinstance(output, RotatingOutput) and output.open_error is not None:
+            text = "failed to open the log file; its lines are dropped until it can be opened"
+            ZapLog((), "warn", form == "console").warn(
+                _CALLER, text, error=path_error("open", output.path, output.open_error)
+            )
+    return ZapLog(opened, level, form == "console")
 
 
 def _rotation(values: Values, outputs: list[str]) -> Rotation:
@@ -55,14 +63,13 @@ def _rotation(values: Values, outputs: list[str]) -> Rotation:
     if len(files) > 1 or (len(outputs) == 1 and not files):
         raise SettingError("--log-outputs requires a single file path when --log-rotate-config-json is defined")
     try:
-        wanted = json.loads(values.text("log-rotation-config-json"))
+        wanted = json.loads(values.text("log-rotation-config-json"), object_pairs_hook=_fields)
     except json.JSONDecodeError as error:
         raise SettingError(f"improperly formatted log rotation config: {_json_error(error)}") from None
     if not isinstance(wanted, dict):
         raise SettingError(
             "invalid log rotation config: json: cannot unmarshal into Go value of type lumberjack.Logger"
         )
-    wanted = {str(key).lower(): value for key, value in wanted.items()}
     for key in ("maxsize", "maxage", "maxbackups"):
         number = wanted.get(key, 0)
         if isinstance(number, bool) or not isinstance(number, int):
@@ -76,6 +83,11 @@ def _rotation(values: Values, outputs: list[str]) -> Rotation:
         wanted.get("localtime") is True,
         wanted.get("compress") is True,
     )
+
+
+def _fields(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    """As in Go, the case of a name does not matter, and null leaves a field unchanged."""
+    return {name.lower(): value for name, value in pairs if value is not None}
 
 
 def _json_error(error: json.JSONDecodeError) -> str:

@@ -118,7 +118,7 @@ class FileOutput(Output):
 
 @dataclass
 class Rotation:
-    """Log rotation: `max_size` in MiB (0 means 100), `max_age` in days, and `max_backups` (0 means no limit)."""
+    """`max_size` in MiB (0 or less means 100), `max_age` in days, and `max_backups` (0 means no limit)."""
 
     max_size: int = 100
     max_age: int = 0
@@ -127,7 +127,7 @@ class Rotation:
     compress: bool = False
 
     def __post_init__(self) -> None:
-        self.max_bytes = (self.max_size or 100) << 20
+        self.max_bytes = (self.max_size if self.max_size > 0 else 100) << 20
 
 
 class RotatingOutput(FileOutput):
@@ -139,20 +139,29 @@ class RotatingOutput(FileOutput):
     MODE = 0o600  # as in etcd's lumberjack; later files inherit the mode and owner of the previous one
 
     def __init__(self, path: str, rotation: Rotation) -> None:
+        """As in lumberjack, a file that cannot be opened is no error: each write tries again."""
         self.size = 0
-        os.makedirs(os.path.dirname(path) or ".", 0o755, exist_ok=True)
-        super().__init__(path)
+        self.open_error: OSError | None = None  # of the first attempt
+        try:
+            super().__init__(path)
+        except OSError as error:
+            self.open_error = error
         self.rotation = rotation
         self._tidying = threading.Lock()
         self._start_tidying(time.time())
 
     def _open(self, path: str) -> None:
+        if not self._fifo:
+            with suppress(FileExistsError):  # a file is in the way, which `open` reports more clearly
+                os.makedirs(os.path.dirname(path) or ".", 0o755, exist_ok=True)
         super()._open(path)
         self.size = os.fstat(self.descriptor).st_size
 
     def write(self, line: bytes) -> bool:
         """Write the line. Rotate first if it does not fit in the current file."""
         self._follow()
+        if self.descriptor < 0:
+            return False
         if not self._fifo and self.size and self.size + len(line) > self.rotation.max_bytes:
             try:
                 self._rotate()
@@ -301,7 +310,7 @@ def _journal_field(name: str, value: bytes) -> bytes:
 
 
 def open_outputs(names: Sequence[str], rotation: Rotation | None = None) -> list[Output]:
-    """Open the outputs of --log-outputs. Raises OSError if a file or the journal cannot be opened."""
+    """Open the outputs of --log-outputs. Raises OSError if one cannot be opened, unless it is a rotated file."""
     if "/dev/null" in names:
         return [FileOutput("/dev/null")]
     outputs: list[Output] = []
