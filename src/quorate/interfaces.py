@@ -331,6 +331,10 @@ class Disk:
         """Return whether a file or directory exists."""
         raise NotImplementedError
 
+    def is_mount_or_link(self, path: str) -> bool:  # noqa: ARG002
+        """Return whether a path is a mount point or a symlink. Such a directory must not be renamed or replaced."""
+        return False
+
     def mode(self, path: str) -> int:
         """Return the permission bits, without the setuid, setgid and sticky bits."""
         raise NotImplementedError

@@ -1,18 +1,19 @@
 """Moves a damaged member's files aside, so that it can join as an empty one. Nothing is deleted or copied.
 
-`member/snap` gets the suffix `.damaged-TIME-ID`, and then `member/wal` does. With --wal-dir, which may be a mount
-point, the segments get it instead. The first rename happens only after the cluster has removed the ID. So if it has
-happened, an interrupted move continues without asking the peers again.
+`member/snap` gets the suffix `.damaged-TIME-ID`, and then `member/wal` does. With --wal-dir, or if `member/wal` is
+a mount point or a symlink, the segments get it instead. The first rename happens only after the cluster has removed the
+ID. So if it has happened, an interrupted move continues without asking the peers again.
 """
 
 import re
 from contextlib import closing
 from typing import Final
 
+from quorate.base.start_error import StartError
 from quorate.base.units import HOUR, SECOND, human_bytes
-from quorate.interfaces import Disk
+from quorate.interfaces import Disk, NullLog
 from quorate.membership.member import hex_id
-from quorate.server.boot.dirs import MEMBERSHIP_STATE
+from quorate.server.boot.dirs import MEMBERSHIP_STATE, touch_directory
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.wal_record import SEGMENT_BYTES, parse_wal_name
 
@@ -33,6 +34,20 @@ class DamagedFiles:
     def _kept(self) -> list[re.Match[str]]:
         return [found for name in self._disk.list_dir(self._config.member_dir) if (found := _KEPT.fullmatch(name))]
 
+    def _separate_wal_dir(self) -> str:
+        """Return the WAL directory if it must stay in place, or ""."""
+        config = self._config
+        return config.wal_dir if config.dedicated_wal_dir or self._disk.is_mount_or_link(config.wal_dir) else ""
+
+    def _snap_obstacle(self) -> str:
+        config = self._config
+        if not self._disk.is_mount_or_link(config.snap_dir):
+            return ""
+        return (
+            f"it cannot move {config.snap_dir} aside, because that is a mount point or a symlink; to join as a new "
+            f"member, stop it, and move the files in that directory and in {config.wal_dir} elsewhere"
+        )
+
     def obstacle(self, now_ns: int, database_bytes: int) -> str:
         """Return why the member should not be replaced now, with the next step, or ""."""
         config = self._config
@@ -42,12 +57,19 @@ class DamagedFiles:
                     "it was already replaced within the last day, so check its disk; to replace it again, move "
                     f"{config.member_dir}/{kept[0]} elsewhere"
                 )
-        needs = {config.data_dir: database_bytes + WAL_BYTES}
-        if config.dedicated_wal_dir:
-            needs[config.dedicated_wal_dir] = WAL_BYTES
+        if problem := self._snap_obstacle():
+            return problem
+        needs = {config.member_dir: database_bytes + WAL_BYTES}
+        if wal_dir := self._separate_wal_dir():
+            needs[wal_dir] = WAL_BYTES
         for path, needed in needs.items():
             if self._disk.free_space(path) < needed:
                 return f"it keeps its old files, so it needs {human_bytes(needed)} of free space in {path}; make room"
+        if wal_dir:  # the member's own directory is tested when it records its request for the removal
+            try:
+                touch_directory(self._disk, wal_dir, NullLog(), "it cannot write to its WAL directory")
+            except StartError as error:
+                return f"{error}; repair that volume"
         return ""
 
     def fingerprint(self) -> list[object]:
@@ -71,9 +93,11 @@ class DamagedFiles:
     def move_aside(self, member_id: int, now_ns: int) -> str:
         """Begin or continue the move, and return the suffix."""
         config, disk = self._config, self._disk
+        if problem := self._snap_obstacle():
+            raise OSError(f"the member was removed from its cluster, but {problem}")
         suffix = self._suffix(member_id) or f".damaged-{now_ns // SECOND}-{hex_id(member_id)}"
         self._rename(config.member_dir, ["snap"], suffix)
-        if wal_dir := config.dedicated_wal_dir:
+        if wal_dir := self._separate_wal_dir():
             self._rename(wal_dir, [name for name in disk.list_dir(wal_dir) if parse_wal_name(name)], suffix)
         else:
             self._rename(config.member_dir, ["wal"], suffix)

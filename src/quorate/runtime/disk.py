@@ -15,6 +15,7 @@ import ctypes
 import errno
 import fcntl
 import os
+import re
 import struct
 import sys
 import time
@@ -30,6 +31,7 @@ from quorate.runtime.mapping import Mapping
 from quorate.sched.memory_limit import CACHED_FILE, share
 
 INHERIT_S: Final = 10.0
+MOUNT_TABLE: Final = "/proc/self/mountinfo"
 _RETRY_S: Final = 0.01
 _WOULD_BLOCK: Final = (errno.EAGAIN, errno.EACCES, errno.EWOULDBLOCK)
 # struct flock of 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid; length 0 is the whole file.
@@ -339,6 +341,16 @@ def machine_memory() -> int:
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
+def _mount_points() -> list[bytes]:
+    """Return Linux's mount points. `os.path.ismount` misses a bind mount from the same file system."""
+    try:
+        with open(MOUNT_TABLE, "rb") as file:
+            escaped = [line.split(b" ")[4] for line in file]
+    except OSError:
+        return []
+    return [re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), path) for path in escaped]
+
+
 class OsDisk(Disk):
     """The operating system's file system. `lock_timeout_s` limits the wait for a file lock; 0 means no limit."""
 
@@ -375,6 +387,9 @@ class OsDisk(Disk):
     @_storage
     def exists(self, path: str) -> bool:
         return os.path.lexists(path)
+
+    def is_mount_or_link(self, path: str) -> bool:
+        return os.path.islink(path) or os.path.ismount(path) or os.fsencode(os.path.realpath(path)) in _mount_points()
 
     @_storage
     def mode(self, path: str) -> int:

@@ -50,6 +50,26 @@ def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
 
 
 @pytest.mark.tier("release")
+def test_damaged_member_with_a_linked_snap_directory_stays_listed_until_it_is_emptied(tmp_path):
+    with automatic() as members:
+        victim = members.members[0]
+        members.start().puts(victim, ["data"])
+        before, snap = voter_ids(members), Path(victim.data_dir, "member/snap")
+        victim.kill()
+        snap.symlink_to(shutil.move(snap, tmp_path / "volume"))
+        (snap / "db").write_bytes(b"x" * 20_000)
+        victim.start(wait=False).wait_for_log("because that is a mount point or a symlink")
+        listed = members.call(members.members[1], "Cluster/MemberList", MemberListRequest(linearizable=True)).members
+        assert {each.ID for each in listed} == before
+        victim.stop()
+        for file in [*snap.iterdir(), *snap.with_name("wal").iterdir()]:  # as the message advises
+            file.unlink()
+        victim.start(wait=False)
+        assert len(voter_ids(members) - before) == 1
+        read_everywhere(members)
+
+
+@pytest.mark.tier("release")
 def test_reverted_member_records_that_and_is_replaced(tmp_path):
     with automatic("--election-timeout=3000") as members:  # another leader could not notice the revert
         members.start()

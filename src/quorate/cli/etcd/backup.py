@@ -15,7 +15,7 @@ from quorate.membership.member import parse_initial_cluster
 from quorate.runtime.settings import MemberSettings, has_identity_without_recipient, member_has_data
 
 STAGING: Final = "self-restore.tmp"
-"""The directory in the data directory in which a member builds its restored `member` directory."""
+"""The directory in which a member builds its restored files. It is in the data directory, or in `member/snap`."""
 
 _DEPENDENT: Final = (
     "backup-recipient", "backup-keep", "backup-work-dir", "backup-restore-if-empty", "backup-identity",
@@ -135,7 +135,8 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     server, has_data = settings.server, member_has_data(settings)
     try:
         has_wal = has_segments(OsDisk(), server.wal_dir)
-        if (has_wal or settings.auto_membership) and not os.path.exists(f"{server.data_dir}/{STAGING}"):
+        was_interrupted = any(os.path.exists(f"{path}/{STAGING}") for path in (server.data_dir, server.snap_dir))
+        if (has_wal or settings.auto_membership) and not was_interrupted:
             return True
         # Automatic membership decides later which member restores.
         task = "clean" if has_data or settings.auto_membership else "restore"

@@ -1,27 +1,25 @@
 """The child process that restores a member without data (--backup-restore-if-empty), or looks for its backups.
 
 It reads its settings from stdin, logs through the member, and ends with a `Result`. It builds the data in a staging
-directory, and moves it into place last. If that directory exists at the next start, the restore was interrupted, and
-the files in it and in a dedicated WAL directory are its own.
+directory, and moves it into place last: see `restore_staging`.
 """
 
 import fcntl
 import json
 import os
-import shutil
 import signal
 import sys
 import threading
 import time
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from quorate.base import child_bugs
 from quorate.base.fsync import sync_dir
+from quorate.base.start_error import StartError
 from quorate.base.units import human_bytes
-from quorate.cli.etcd.backup import STAGING
+from quorate.cli.etcd.restore_staging import Staging, clean_up, has_files
 from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.errors import CorruptError
 from quorate.ops.backup.agent.settings import CALLER
@@ -42,7 +40,7 @@ from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.file_metrics import AUTO_RESTORED
 from quorate.runtime.startup.archive import Result
-from quorate.server.boot.dirs import BACKUP_DIRECTORY, MEMBERSHIP_STATE, RESTORING, make_path_durable
+from quorate.server.boot.dirs import RESTORING
 from quorate.storage.wal import has_segments
 
 PROGRESS_S: Final = 5.0
@@ -96,15 +94,15 @@ def restore_if_empty(
     store: Store, identity: str, work_dir: str, options: RestoreOptions, address: str, *, encrypts: bool
 ) -> None:
     """Create the member's directory, unless it has data or the archive is new. The caller holds the lock."""
-    paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
-    _clean_up(options)
+    paths = options.paths
+    clean_up(paths)
     if has_segments(OsDisk(), paths.wal) or os.path.exists(f"{options.data_dir}/{RESTORING}"):
         return  # the member starts, or explains what is wrong with its files
     histories = _histories(store)
     if not histories:
         _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
         return
-    if _has_files(paths.member):
+    if has_files(paths.member):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     last = certain_history(histories, address)
     if encrypts:
@@ -113,14 +111,10 @@ def restore_if_empty(
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
     identities = read_identities(identity) if identity else []
-    archive = Archive(store, identities, Scratch(work_dir or options.data_dir), _Progress())
-    assert not _has_files(paths.member), "a restore never deletes a member's files"
-    with suppress(FileNotFoundError):
-        shutil.rmtree(paths.member)
-    os.mkdir(staging, 0o700)
-    make_path_durable(OsDisk(), staging)
+    staging = Staging(paths)
+    archive = Archive(store, identities, Scratch(work_dir or staging.parent), _Progress())
     try:
-        staged = replace(options, data_dir=f"{staging}/data")
+        staged = staging.begin(options)
         restored = restore_member(archive, Target(history=last.name), OsDisk(), staged)
         if restored.damaged:
             raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
@@ -130,11 +124,10 @@ def restore_if_empty(
                 "remove --backup-restore-if-empty and replace the member with `etcdctl member add`. For a copy of "
                 "that cluster, use `quorate restore` and another --backup-url"
             )
-        _record_restore(f"{staging}/data/member", restored)
-        os.rename(f"{staging}/data/member", paths.member)
-        sync_dir(options.data_dir)
+        _record_restore(staged.paths.member, restored)
+        staging.commit(staged.paths.member)
     finally:
-        _clean_up(options)
+        clean_up(paths)
     restored.warnings.extend(doubts(histories, last))
     _log_result(restored)
 
@@ -146,25 +139,6 @@ def _record_restore(member_dir: str, restored: Restored) -> None:
         file.flush()
         os.fsync(file.fileno())
     sync_dir(member_dir)
-
-
-def _has_files(member_dir: str) -> bool:
-    names = (name for _, _, files in os.walk(member_dir) for name in files)
-    return any(not name.startswith((MEMBERSHIP_STATE, BACKUP_DIRECTORY)) for name in names)
-
-
-def _clean_up(options: RestoreOptions) -> None:
-    """Remove the staging directory, and the WAL files of a restore that did not finish."""
-    paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
-    if not os.path.exists(staging):
-        return
-    if not os.path.exists(paths.member) and os.path.isdir(paths.wal):
-        for name in os.listdir(paths.wal):
-            if name.endswith((".wal", ".tmp")):
-                os.unlink(f"{paths.wal}/{name}")
-        sync_dir(paths.wal)
-    shutil.rmtree(staging)
-    sync_dir(options.data_dir)
 
 
 def _log_result(restored: Restored) -> None:
@@ -202,14 +176,14 @@ def main() -> None:
         with suppress(OSError):  # some network file systems cannot lock a directory
             fcntl.flock(os.open(options.data_dir, os.O_RDONLY), fcntl.LOCK_EX)
         if config["task"] == "clean":
-            _clean_up(options)
+            clean_up(options.paths)
         elif config["task"] == "find":
             result = Result(backup=_newest(open_store(config["url"])))
         else:
             address = address_of(options.peer_urls, config["client_urls"])
             store, encrypts = open_store(config["url"]), config["encrypts"]
             restore_if_empty(store, config["identity"], config["work_dir"], options, address, encrypts=encrypts)
-    except (ArchiveError, BackupError, CorruptError, OSError) as error:
+    except (ArchiveError, BackupError, CorruptError, OSError, StartError) as error:
         verb = "read" if config["task"] == "find" else "restore from"
         _LOG.error(CALLER, f"failed to {verb} the archive", error=str(error))
         result = Result(error=str(error) or type(error).__name__)
