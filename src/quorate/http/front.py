@@ -1,5 +1,5 @@
 """The HTTP handler of a client port. It runs the access checks, then routes /v3/ to the JSON gateway and the rest to
-the mux.
+the mux. Without --cors, an `OriginGuard` comes before it, and before the handlers of the peer port.
 """
 
 from collections.abc import Callable
@@ -7,9 +7,27 @@ from typing import Final
 
 from quorate.gateway.handler import Gateway
 from quorate.http.mux import AccessController, Mux, fields, text_error
+from quorate.http.origins import OriginRule
 from quorate.wire.web import DEFAULT_LIMIT, HttpHandler, HttpReply, HttpRequest
 
 _NAMED: Final = "CommonName of client sending a request against gateway will be ignored and not used as expected"
+
+
+class OriginGuard(HttpHandler):
+    """Passes on the requests that an `OriginRule` admits, and answers the others with 403."""
+
+    def __init__(self, rule: OriginRule, handler: HttpHandler) -> None:
+        self._rule = rule
+        self.handler = handler
+
+    def body_limit(self, request: HttpRequest) -> int:
+        return self.handler.body_limit(request)
+
+    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        if refusal := self._rule.refusal(request):
+            text_error(403, refusal).send(reply)
+        else:
+            self.handler.handle(request, reply)
 
 
 class ClientFront(HttpHandler):

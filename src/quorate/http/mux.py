@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, unquote
 
 from quorate.gateway.head import is_websocket
 from quorate.gateway.paths import clean, path_of, redirect
+from quorate.http.origins import host_name
 from quorate.interfaces import Log
 from quorate.sched.supervisor import Supervisor
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
@@ -172,19 +173,21 @@ class Mux(HttpHandler):
 class AccessController:
     """The CORS and Host header checks of a client port, which run before any handler."""
 
-    def __init__(self, log: Log, origins: Sequence[str], hosts: Sequence[str], secure: bool = False) -> None:
-        """With TLS (`secure`), every Host header is accepted."""
+    def __init__(self, log: Log, origins: Sequence[str], hosts: Sequence[str]) -> None:
+        """With TLS, every Host header is accepted. Without `origins`, an `OriginGuard` must come first."""
         self.log = log
-        self.origins = frozenset(origins)
+        # --cors requires a port, but a browser omits the default one.
+        short = [each.removesuffix(":443" if each.startswith("https:") else ":80") for each in origins]
+        self.origins = frozenset([*origins, *short])
         self.any_origin = not origins or "*" in origins
         self.hosts = frozenset(hosts)
-        self.any_host = secure or not hosts or "*" in hosts or list(hosts) == [""]
+        self.any_host = not hosts or "*" in hosts or list(hosts) == [""]
 
     def check(self, request: HttpRequest) -> tuple[Response | None, Headers]:
         """Return the response if the checks decide the request, and the headers to add to any other response."""
         authority = (request.header(b"host") or b"").decode("latin-1")
-        host = _host_name(authority)
-        if not self.any_host and host not in self.hosts:
+        host = host_name(authority)
+        if not self.any_host and not request.secure and host not in self.hosts:
             self.log.warn("embed/serve.go", "rejecting HTTP request to prevent DNS rebinding attacks", host=host)
             return text_error(421, _REBINDING.format(host=host)[:-1]), []
         origin = (request.header(b"origin") or b"").decode("latin-1")
@@ -204,11 +207,3 @@ class AccessController:
             ("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE"),
             ("Access-Control-Allow-Origin", origin),
         ]
-
-
-def _host_name(host: str) -> str:
-    # Without the port, and without the brackets of an IPv6 address.
-    if host.startswith("["):
-        return host[1:].partition("]")[0]
-    name, colon, _ = host.rpartition(":")
-    return name if colon and ":" not in name else host

@@ -96,7 +96,7 @@ class Handlers:
         if settings.enable_pprof:
             self._profiles.register(mux)
             add_log_level(mux, self._server, set_log_level)
-        access = AccessController(self._log, settings.cors, settings.host_whitelist, url.is_secure)
+        access = AccessController(self._log, settings.cors, settings.host_whitelist)
         uses_common_names = url.is_secure and settings.client_tls.client_cert_auth
         gateway = self._gateway if settings.enable_grpc_gateway else None
         return ClientFront(access, mux, gateway, lambda: uses_common_names and self._server.auth.enabled)

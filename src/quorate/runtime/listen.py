@@ -202,6 +202,7 @@ class _Detector:
             sock.abort()
             return b""
         endpoint = self._listener.http2(peer) if data[:4] == PREFACE[:4] else self._listener.http1(peer)
+        endpoint.secure = sock.secure
         endpoint.common_name = transport.get_extra_info("common_name") if sock.secure else None
         if sock.secure and isinstance(endpoint, ServerConnection) and not endpoint.limits.checks_tls_pings:
             endpoint.pings = None

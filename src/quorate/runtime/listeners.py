@@ -21,6 +21,8 @@ from quorate.base.start_error import StartError
 from quorate.base.throttle import Throttle
 from quorate.base.units import MINUTE, SECOND
 from quorate.base.urls import Url
+from quorate.http.front import OriginGuard
+from quorate.http.origins import OriginRule
 from quorate.peer.stream import OUTPUT_BYTES
 from quorate.runtime.bind import address_of, listen
 from quorate.runtime.listen import Listener
@@ -135,7 +137,7 @@ class Listeners:
     def serve_while_waiting(self, peers: HttpHandler, router: Router, web: HttpHandler) -> Callable[[], None]:
         """Serve all ports until the returned function is called. They stay bound, for the server to take over."""
         security = self._security
-        ports = [(port, peers, security.gate_for_peers(port.url)) for port in self.peers]
+        ports = [(port, self._guarded(peers), security.gate_for_peers(port.url)) for port in self.peers]
         metrics = [port for port in self.metrics if port.url not in self._probes.sockets]
         ports += [(port, web, security.gate_for_metrics(port.url)) for port in metrics]
         for port in (*self.clients, *self.web):
@@ -151,7 +153,7 @@ class Listeners:
 
     def serve_peers(self, handler: HttpHandler) -> None:
         for port in self.peers:
-            listener = self._serve(port, Router(), handler, self._security.gate_for_peers(port.url))
+            listener = self._serve(port, Router(), self._guarded(handler), self._security.gate_for_peers(port.url))
             listener.group.eager = True
             listener.group.priority = CONSENSUS
             listener.limits.output_high_bytes = OUTPUT_BYTES
@@ -174,12 +176,20 @@ class Listeners:
         """Serve gRPC with `router`, and HTTP with the handler that `web` returns for each URL."""
         for port in self.clients:
             gate = self._security.gate_for_clients(port.url, port.allow_plaintext)
-            self._serve(port, router, None if self.web else web(port.url), gate).group.clients = router.clients
+            handler = None if self.web else self._guarded(web(port.url))
+            self._serve(port, router, handler, gate).group.clients = router.clients
             self._log_traffic(port, "grpc" if self.web else "grpc+http")
         for port in self.web:
             gate = self._security.gate_for_clients(port.url, port.allow_plaintext)
-            self._serve(port, Router(), web(port.url), gate).group.clients = router.clients
+            self._serve(port, Router(), self._guarded(web(port.url)), gate).group.clients = router.clients
             self._log_traffic(port, "http")
+
+    def _guarded(self, handler: HttpHandler) -> HttpHandler:
+        """Keep foreign web pages away from a handler, unless --cors is set."""
+        settings = self._settings
+        if settings.cors:
+            return handler
+        return OriginGuard(OriginRule(self._log, [*settings.server.client_urls, *settings.peer_urls()]), handler)
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
         budgets = self.budgets

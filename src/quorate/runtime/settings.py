@@ -125,9 +125,9 @@ class MemberSettings:
     keepalive_timeout_ns: int = flag("grpc-keepalive-timeout", "duration", 20 * SECOND,
         "Additional duration of wait before closing a non-responsive connection (0 to disable).")
     enable_grpc_gateway: bool = flag("enable-grpc-gateway", "bool", True, "Enable GRPC gateway.")
-    cors: list[str] = flag("cors", "origins", ["*"],
-        "Comma-separated whitelist of origins for CORS, or cross-origin resource sharing, (empty or * means allow "
-        "all).")
+    cors: list[str] = flag("cors", "origins", [],
+        "Comma-separated whitelist of origins for CORS, or cross-origin resource sharing (* means allow all). If it "
+        "is empty, requests from web pages of other hosts are refused.")
     host_whitelist: list[str] = flag("host-whitelist", "unique strings", ["*"],
         "Acceptable hostnames from HTTP client requests, if server is not secure (empty or * means allow all).")
 

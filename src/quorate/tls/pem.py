@@ -86,6 +86,11 @@ def readable_certificates(pem: bytes) -> list[Certificate]:
     return found
 
 
+def system_bundle() -> str:
+    """Return the path of the system's CA bundle, or the usual path if there is none."""
+    return os.environ.get("SSL_CERT_FILE") or next(filter(os.path.exists, _SYSTEM_FILES), _SYSTEM_FILES[0])
+
+
 def system_roots() -> list[Certificate]:
     """Return the system's CAs from where Go looks for them, or from SSL_CERT_FILE and SSL_CERT_DIR.
 

@@ -41,6 +41,7 @@ class Endpoint(Holder):
     def __init__(self) -> None:
         super().__init__()
         self.peer = ""  # the client's "host:port"
+        self.secure = False  # whether the connection has TLS
         self.common_name: str | None = None  # from the client's verified certificate
         self.as_root = False  # whether the calls of this connection need no permission
         self.traffic = Traffic()

@@ -409,6 +409,7 @@ class Http1Request(HttpRequest):
     def __init__(self, conn: Http1Connection, head: bytes) -> None:
         method, target, version, headers = parse_head(head)
         super().__init__(method, target, headers, conn.peer, version)
+        self.secure = conn.secure
         self.common_name = conn.common_name
         self.traffic = conn.traffic
         self._conn = conn

@@ -145,6 +145,7 @@ class WebRequest(HttpRequest):
     def __init__(self, stream: WebStream, head: RequestHead) -> None:
         fields = [(name, value) for name, value in head.fields if name[:1] != b":" and name != b"host"]
         super().__init__(head.verb, head.path, [(b"host", head.authority), *fields], stream.conn.peer, b"2")
+        self.secure = stream.conn.secure
         self.common_name = stream.conn.common_name
         self.traffic = stream.conn.traffic
         self.stream: WebStream | None = stream  # until the reply has ended

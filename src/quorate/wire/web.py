@@ -59,6 +59,7 @@ class HttpRequest:
         self.headers = headers
         self.peer = peer  # "host:port"
         self.version = version  # b"1.0", b"1.1" or b"2"
+        self.secure = False  # whether the connection has TLS
         self.common_name: str | None = None  # of the client's verified certificate
         self.traffic: Traffic | None = None  # of the connection
         self.body = b""  # the complete body, unless the handler asked for streaming

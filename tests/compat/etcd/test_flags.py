@@ -39,7 +39,7 @@ def test_every_upstream_flag_exists_with_same_default() -> None:
         flag = FLAGS[OLD_NAMES.get(name, name)]
         if flag.default != DEFAULTS_NOT_IN_HELP.get(name, default):
             wrong[name] = (flag.default, default)
-    assert wrong == {}
+    assert wrong == {"cors": ("", "*")}  # etcd's default admits every web page
 
 
 def test_every_flag_of_3_6_is_known() -> None:
@@ -91,7 +91,8 @@ def test_help_equals_upstream_plus_section_of_quorate_flags() -> None:
     own, _, common = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate only:")))
     assert {name for name in FLAGS if f"--{name} '" in own} == {flag.name for flag in dict(SECTIONS)[OWN]} != set()
     upstream = subprocess.run([upstream_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
-    assert common == upstream.stdout.strip()
+    cors = re.compile(r"  --cors .*\n.*\n")  # its default differs
+    assert cors.sub("--cors", common) == cors.sub("--cors", upstream.stdout.strip())
     assert etcd_help.USAGE.strip() == upstream.stderr.strip()
 
 

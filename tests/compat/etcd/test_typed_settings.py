@@ -197,3 +197,40 @@ def test_secrets_in_variables_are_not_logged(tmp_path: Path) -> None:
     assert failure(done)[0] == 1
     assert all(name in done.stderr for name in env)
     assert "tulip" not in done.stderr + done.stdout
+
+
+@pytest.mark.parametrize("origin", ["*", "http://a:1"])
+def test_cors_is_empty_unless_it_has_a_value(start: Start, origin: str) -> None:
+    given = [start.flags(f"--cors={origin}"), start.flags(ETCD_CORS=origin), start.file(f"cors: '{origin}'")]
+    assert [each.cors for each in given] == [[origin]] * 3
+    unset = [start.flags(), *start.everywhere({"cors": ""}), start.file("cors: ''"), start.flags("--cors=*", "--cors=")]
+    assert not any(each.cors for each in unset)
+
+
+@pytest.mark.parametrize("listener", ["client", "client-http", "metrics", "peer"])
+def test_listener_must_name_the_cas_of_its_clients(start: Start, listener: str, monkeypatch) -> None:
+    prefix = "--peer-" if listener == "peer" else "--"
+    plain = ["--advertise-client-urls=http://127.0.0.1:1", f"{prefix}client-cert-auth"]
+    secure, pair = (
+        [*plain, f"--listen-{listener}-urls=https://127.0.0.1:1"],
+        [f"{prefix}cert-file=c", f"{prefix}key-file=k"],
+    )
+    monkeypatch.setenv("SSL_CERT_FILE", "/bundle.pem")
+    for more in ([], [f"{prefix}auto-tls"]):  # a certificate takes precedence over auto TLS
+        with pytest.raises(
+            SettingError, match=f"https://127.0.0.1:1 would accept .* {prefix}trusted-ca-file=/bundle.pem$"
+        ):
+            start.flags(*secure, *pair, *more)
+    start.flags(*secure, *pair, f"{prefix}trusted-ca-file=/bundle.pem")
+    start.flags(*secure, f"{prefix}auto-tls")
+    start.flags(*plain, *pair)
+
+
+@pytest.mark.tier("ci")
+@pytest.mark.process
+def test_refusal_of_the_system_cas_creates_no_file(tmp_path: Path) -> None:
+    client = ["--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"]
+    peer = ["--listen-peer-urls=https://127.0.0.1:0", "--peer-auto-tls"]
+    done = run(quorate_command(), [*client, *peer, "--cert-file=c", "--key-file=k", "--client-cert-auth"], tmp_path)
+    assert "without --trusted-ca-file" in str(failure(done))
+    assert not os.listdir(tmp_path)

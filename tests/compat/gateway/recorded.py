@@ -381,7 +381,7 @@ HTTP: list[Request] = [
         of(key=b64("foo")),
         {"headers": {"Content-Type": "text/xml", "Accept": "image/png"}},
     ),
-    ("origin", "/v3/kv/range", of(key=b64("foo")), {"headers": {"Origin": "http://example.com"}}),
+    ("origin", "/v3/kv/range", of(key=b64("foo")), {"headers": {"Origin": "http://localhost:3000"}}),
     ("bad timeout", "/v3/kv/range", of(key=b64("foo")), {"headers": {"Grpc-Timeout": "soon"}}),
     ("short timeout", "/v3/kv/range", of(key=b64("foo")), {"headers": {"Grpc-Timeout": "S"}}),
     ("unit of timeout", "/v3/kv/range", of(key=b64("foo")), {"headers": {"Grpc-Timeout": "1d"}}),

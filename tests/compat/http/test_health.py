@@ -168,7 +168,7 @@ REQUESTS = [
     ("client", "GET", "/members", {}),
     ("client", "GET", "/v2/keys", {}),
     ("client", "GET", "/config/local/log", {}),
-    ("client", "GET", "/health", {"Host": "evil.example", "Origin": "http://evil.example"}),
+    ("client", "GET", "/health", {"Host": "evil.example", "Origin": "http://localhost:3000"}),
     ("peer", "GET", "/health", {}),
     ("peer", "GET", "/nowhere", {}),
     ("peer", "POST", "/version", {}),

@@ -105,6 +105,13 @@ def test_cors_allows_only_listed_origins() -> None:
         assert "Access-Control-Allow-Origin" not in refused
 
 
+def test_listed_origin_matches_without_its_default_port() -> None:
+    origins = ["https://a:443", "http://b:80", "http://c:443"]
+    for origin, allowed in (("https://a", True), ("http://b", True), ("http://a", False), ("http://c", False)):
+        headers = dict(request_client_port(origins, ["*"], "GET", "/hello", host="x", origin=origin).headers)
+        assert ("Access-Control-Allow-Origin" in headers) == allowed
+
+
 def test_host_whitelist_rejects_other_host_headers() -> None:
     hosts = ["good", "127.0.0.1", "::1"]
     for host in ("good", "good:2379", "127.0.0.1:1", "[::1]:1"):

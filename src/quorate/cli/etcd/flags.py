@@ -138,7 +138,9 @@ def _repeat_urls(earlier: list[Url], text: str) -> object:
 def _repeat_origins(earlier: list[str], text: str) -> object:
     if text in earlier:
         return earlier
-    return [*earlier, text] if text == "*" else _origins(text or "*")
+    if not text:
+        return []
+    return [*earlier, text] if text == "*" else _origins(text)
 
 
 def _repeat_gates(earlier: dict[str, bool], text: str) -> object:

@@ -1,6 +1,7 @@
 """Validates the given values and builds `MemberSettings`. The checks and their order are etcd's.
 
-The last check refuses settings that Quorate does not implement and cannot safely ignore.
+The last checks refuse settings that Quorate does not implement and cannot safely ignore, and those that would trust
+every public CA.
 
 Source: etcd's server/embed/config.go (Validate) and server/etcdmain/config.go.
 """
@@ -20,6 +21,7 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tracing import TracingSettings
 from quorate.sched.limits import MIN_TOTAL_BYTES
 from quorate.server.shared.config import ServerConfig
+lazy from quorate.tls.pem import system_bundle
 
 MAX_ELECTION_MS: Final = 50_000
 MIN_RAFT_TIMEOUT_NS: Final = 5 * SECOND
@@ -50,6 +52,9 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
     _check_tls_versions(values)
     _refuse(values)
     settings = _member_settings(values, gates, advertised, log)
+    clients = [*settings.listen_client_urls, *settings.listen_client_http_urls, *settings.listen_metrics_urls]
+    _refuse_system_cas("client", settings.client_tls, clients)
+    _refuse_system_cas("peer", settings.peer_tls, settings.listen_peer_urls)
     if _discovers(values):
         from quorate.cli.etcd.discovery.settings import chosen_registry  # imports the client library
 
@@ -201,6 +206,18 @@ def _refuse(values: Values) -> None:
         value = values.value(flag.name)
         if flag.state == REFUSED and value != flag.value and value not in ([], [""]):
             raise SettingError(f"--{flag.name}: {flag.note}")
+
+
+def _refuse_system_cas(side: str, info: TlsInfo, urls: list[Url]) -> None:
+    """Raise SettingError if a listener would authenticate by the system's CAs. With auto TLS, it verifies nothing."""
+    secure = [url.text for url in urls if url.is_secure]
+    if secure and info.client_cert_auth and not info.trusted_ca_file and not info.empty:
+        prefix = "--peer-" if side == "peer" else "--"
+        raise SettingError(
+            f"{prefix}client-cert-auth is set without {prefix}trusted-ca-file, so {secure[0]} would accept a {side} "
+            f"certificate from any CA that the system trusts; set {prefix}trusted-ca-file to the CA of your {side}s. "
+            f"To trust the system's CAs on purpose, set {prefix}trusted-ca-file={system_bundle()}"
+        )
 
 
 def _member_settings(values: Values, gates: dict[str, bool], advertised: list[Url], log: Log) -> MemberSettings:
