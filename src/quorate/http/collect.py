@@ -131,8 +131,8 @@ FAMILIES = {
     "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
     "quorate_server_twins": (
         "gauge",
-        "The number of other processes that answer with this member's cluster ID and member ID. Above 0 for more "
-        "than a minute, the cluster is split. It needs --auto-membership.",
+        "The number of other processes that answer with this member's IDs or registered peer URLs. Above 0 for more "
+        "than a minute, the cluster is split.",
     ),
     "quorate_volume_free_bytes": (
         "gauge",

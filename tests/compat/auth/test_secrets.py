@@ -181,7 +181,9 @@ def test_data_directory_permissions_match_upstream(mask):
             seen[kind, "warnings"] = re.findall(pattern, member.log())
         finally:
             member.close()
-    assert seen["quorate"] == seen["upstream"] | {"/member/snap/history": "-rw-------"}
+    assert seen["quorate"] == seen["upstream"] | {
+        f"/member/snap/{name}": "-rw-------" for name in ("history", "founded")
+    }
     assert seen["quorate"]["/member"] == "drwx------"
     assert seen["quorate"]["/member/snap/db"] == "-rw-------"
     assert len(seen["quorate", "warnings"]) >= 2

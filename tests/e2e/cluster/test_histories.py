@@ -82,7 +82,7 @@ def test_paused_survivor_stops_serving_and_the_new_majority_continues(role):
             next(watch)
             pause(survivor.process.pid)
             others = empty_the_others(made, survivor)
-            made.puts(others[0], NEW[:5])
+            made.puts(others[0], NEW[:25])  # with a lower revision, they would pause
             survivor.process.send_signal(signal.SIGCONT)
             with pytest.raises(grpc.RpcError, match="another history"):
                 next(watch)
@@ -93,7 +93,7 @@ def test_paused_survivor_stops_serving_and_the_new_majority_continues(role):
                 survivor.get(path)
             with caught.value as response:
                 assert b"another history" in response.read()
-        made.puts(others[0], NEW[5:])
+        made.puts(others[0], NEW[25:])
         assert keys_of(made, others[1]) == NEW
 
 
@@ -169,20 +169,20 @@ def test_snapshot_from_emptied_upstream_members_leaves_a_copy_that_restores(tmp_
 
 
 @pytest.mark.parametrize("flags", [FLAGS, SHORT_LOG], ids=["log", "snapshot"])
-def test_emptied_and_moved_members_catch_up(flags):
+def test_replaced_and_moved_members_catch_up(flags):
     with cluster(["quorate"] * 3, flags) as made:
-        moved, emptied = made.leader(), made.followers()[0]
+        moved, replaced = made.leader(), made.followers()[0]
         made.puts(moved, OLD)
         history = history_of(moved)
-        emptied.stop()
-        shutil.rmtree(emptied.data_dir)
-        moved.stop()  # a new leader does not remember how far the emptied member was
+        made.leave(replaced)
+        replaced.close()
+        moved.stop()
         moved.data_dir = shutil.move(moved.data_dir, f"{moved.data_dir}.moved")
         moved.start()
-        emptied.initial_cluster_state = "existing"
-        assert keys_of(made, emptied.start()) == OLD
+        added = made.join("quorate")
+        assert keys_of(made, added) == OLD
         assert_one_history(made, history)
-        assert not Path(emptied.data_dir, "member/before-snapshot.db").exists()
+        assert not Path(added.data_dir, "member/before-snapshot.db").exists()
 
 
 def test_history_survives_a_mixed_cluster_a_rollback_and_a_return():

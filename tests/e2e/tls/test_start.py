@@ -185,7 +185,9 @@ def test_directory_and_file_permissions_match_upstream(pki: Path, tmp_path: Path
         modes["."] = oct(data.stat().st_mode)
         found[kind] = modes
         assert modes["fixtures/client/key.pem"].endswith("600"), kind
-    assert found["quorate"] == found["upstream"] | {"member/snap/history": "0o100600"}
+    assert found["quorate"] == found["upstream"] | {
+        f"member/snap/{name}": "0o100600" for name in ("history", "founded")
+    }
 
 
 def test_world_readable_data_directories_log_warning(pki: Path, tmp_path: Path) -> None:

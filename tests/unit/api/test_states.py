@@ -11,6 +11,7 @@ from quorate.server.shared.state import (
     NO_QUORUM,
     NOT_COMPARED,
     OTHER_HISTORY,
+    PAUSED,
     SERVING,
     STARTING,
 )
@@ -45,6 +46,7 @@ def member(phase, *faults):
         ((NO_QUORUM,), ["status", "serializable"]),
         ((ENABLING_AUTH,), ["status"]),
         ((SERVING, NOT_COMPARED), ["status"]),
+        ((SERVING, PAUSED), ["status", "snapshot"]),
         ((SERVING, DIVERGED), ["status", "serializable", "snapshot"]),
         ((SERVING, DIVERGED, OTHER_HISTORY), []),
         ((ENABLING_AUTH, DIVERGED), ["status"]),

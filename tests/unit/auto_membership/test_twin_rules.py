@@ -9,6 +9,7 @@ from quorate.auto_membership.addresses import is_twin, must_yield
 from quorate.auto_membership.report import KEEPS, MAY_YIELD, RUNNING, STARTING, UNDECIDED, PeerReport, decode
 from quorate.auto_membership.writes import Writes
 from quorate.membership.cluster import ADD_LEARNER_NODE, REMOVE_NODE, UPDATE_NODE
+from quorate.membership.member import Member
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.raft.codec import encode_conf_change
 from quorate.raft.log import Log
@@ -41,6 +42,13 @@ def test_twins_never_all_yield_even_on_old_responses(names):
         if UNDECIDED not in standings:
             yielding = {own.token for own, other in pairs if must_yield(own, other)}
             assert len(twins) - len(yielding) == max(1, standings.count(KEEPS))
+
+
+@pytest.mark.parametrize(("url", "expected"), [("http://localhost:2380", True), ("http://a:2380", False)])
+def test_members_restored_from_different_files_are_twins_by_their_registered_urls(url, expected):
+    own = replace(OWN, members=[Member(1, ["http://localhost:2380"])])
+    other = replace(TWIN, member_id=3, cluster_id=8, members=[Member(3, [url])])
+    assert must_yield(own, other) == expected
 
 
 def test_first_name_serves():

@@ -21,20 +21,20 @@ RUNBOOKS = {
             members have lost their data directories and formed a new cluster, or were restored without this member.
         """,
         impact="""
-            The two sides ignore each other, and the side without quorum serves no requests. The side that serves may
-            lack all earlier keys. The data of the two sides cannot be merged automatically.
+            The two sides ignore each other, and the side without quorum serves no requests. The other side pauses if
+            it was founded empty and has a lower revision. The data of the two sides cannot be merged automatically.
         """,
         confirm="""
-            - Check whether the members that serve have the keys that you expect.
+            - Unless they are paused, check whether the members with quorum have the keys that you expect.
               $ etcdctl get "" --prefix --keys-only --limit=20
             - On the other member's machine, look for "another history" in the server log.
               $ journalctl -u etcd -n 100
         """,
         fix="""
-            - Save a snapshot of the members that serve, and copy the other member's data directory.
+            - Save a snapshot of the members with quorum, and copy the other member's data directory.
             - To continue with that member's data, stop all members and follow "Recover from quorum loss", with that
               member as the only survivor.
-            - To continue with the data of the members that serve, stop that member and follow "Replace a member".
+            - To continue with the data of the members with quorum, stop that member and follow "Replace a member".
         """,
         procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_BACKUP, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
@@ -59,6 +59,9 @@ RUNBOOKS = {
             - If the member was removed on purpose, stop it.
             - If members were removed because someone ran `quorate recover` or `--force-new-cluster` while their cluster
               was healthy, follow "Undo a mistaken recovery".
+            - If the members are `paused`, they have founded an empty cluster, and the member that they name has the
+              earlier data. Keep its data directory. To continue with the new cluster, stop that member.
+              $ quorate doctor --explain histories-differ
             - If the member stays `not_compared`, check whether it or the leader has had an internal error.
               $ quorate doctor --explain internal-errors
             - If the member reports different keys, do not remove or empty any member.

@@ -1,0 +1,97 @@
+"""Whether a member without data may take part in Raft."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.membership.member import Member
+from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE, MSG_SNAP, MSG_VOTE, MSG_VOTE_RESP, Message
+from quorate.server.history.newcomer import BUSY, SETTLED, Newcomer, RunningCluster, Trust, emptied_advice
+
+A, B, C = 1, 2, 3  # B is the member without data
+
+
+def member(member_id, started=True, learner=False):
+    name = "?abc"[member_id]
+    return Member(member_id, [f"http://{name}:2380"], name, [f"http://{name}:2379"] * started, learner)
+
+
+def response(sender, *members, log=SETTLED):
+    return RunningCluster(7, list(members), member(sender).peer_urls[0], sender if log else 0, log)
+
+
+PAIR = (member(A), member(B))
+
+
+@pytest.mark.parametrize(
+    ("responses", "trust"),
+    [
+        ([], Trust.DOUBTED),
+        ([response(A, member(A, False), member(B, False))], Trust.DOUBTED),
+        ([response(A, member(A), member(B, False), member(C))], Trust.TRUSTED),
+        ([response(A, *PAIR, member(C))], Trust.EMPTIED),
+        ([response(C, member(A), member(B, False), member(C)), response(A, *PAIR, member(C))], Trust.EMPTIED),
+        ([response(A, *PAIR)], Trust.REJOINING),
+        ([response(A, *PAIR, member(C, learner=True))], Trust.REJOINING),
+        ([response(C, *PAIR, member(C)), response(A, *PAIR)], Trust.REJOINING),
+        ([response(A, *PAIR, log=BUSY)], Trust.DOUBTED),
+        ([response(A, *PAIR, log="")], Trust.EMPTIED),
+        ([response(C, *PAIR, member(C, learner=True))], Trust.EMPTIED),
+        ([response(A, member(A), member(B, learner=True))], Trust.EMPTIED),
+    ],
+)
+def test_trust_follows_from_the_responses(responses, trust):
+    newcomer = Newcomer()
+    newcomer.hear(B, responses)
+    assert newcomer.trust == trust
+
+
+def test_only_the_sender_of_a_refused_message_confirms_a_running_member():
+    newcomer, unstarted = Newcomer(), [member(each, False) for each in (A, B, C)]
+    newcomer.hear(B, [response(C, member(A), member(C))], ["http://a:2380"])
+    assert newcomer.trust == Trust.DOUBTED
+    newcomer.hear(B, [response(A, *unstarted)], ["http://a:2380"])  # its first leader has committed nothing yet
+    assert newcomer.trust == Trust.TRUSTED
+
+
+def raft(last_term=1, first_index=1, term=2, vote=0, lead=0):
+    log = SimpleNamespace(first_index=lambda: first_index, last_term=lambda: last_term)
+    return SimpleNamespace(log=log, term=term, vote=vote, lead=lead)
+
+
+def message(kind, sender=A, term=2, log_term=1):
+    return Message(kind, B, sender, term, log_term=log_term)
+
+
+@pytest.mark.parametrize(
+    ("sent", "state", "is_admitted"),
+    [
+        (message(MSG_VOTE), raft(), True),
+        (message(MSG_VOTE_RESP), raft(), True),
+        (message(MSG_VOTE, log_term=2), raft(), False),
+        (message(MSG_PRE_VOTE, log_term=2), raft(vote=A), False),
+        (message(MSG_HEARTBEAT), raft(), False),
+        (message(MSG_SNAP), raft(last_term=0), False),
+        (message(MSG_APP), raft(vote=A), True),
+        (message(MSG_APP, term=3), raft(vote=A), False),
+        (message(MSG_VOTE, log_term=2), raft(last_term=2), True),
+        (message(MSG_APP), raft(first_index=4), True),
+    ],
+)
+def test_doubted_member_takes_part_only_in_a_first_election(sent, state, is_admitted):
+    assert Newcomer().admits(sent, state) == is_admitted
+
+
+def test_rejoining_member_votes_only_with_the_other_voter_until_it_has_caught_up():
+    newcomer, behind = Newcomer(fellow_id=A), raft(last_term=2, term=5, lead=A)
+    assert newcomer.admits(message(MSG_VOTE, A, log_term=4), behind)
+    assert not newcomer.admits(message(MSG_VOTE, C, log_term=4), behind)
+    assert not newcomer.admits(message(MSG_VOTE_RESP, C), behind)
+    assert newcomer.admits(message(MSG_VOTE, C, log_term=5), raft(last_term=5, term=5, lead=A))
+
+
+def test_advice_for_one_of_two_voters_does_not_wait_for_a_quorum():
+    assert "Once they have quorum" in emptied_advice(member(B), response(A, *PAIR, member(C)))
+    advice = emptied_advice(member(B), response(A, *PAIR, log=""))
+    assert "stop a, run `quorate recover` there" in advice
+    assert "quorum" not in advice
