@@ -35,6 +35,7 @@ def damage(machine):
 def flip(run, machine):
     machine.kill()
     assert files.flip_value(machine.disk, machine.volume.keys[0])
+    machine.down_until_ns = 0  # after a longer time, a snapshot would replace the flipped value
     run.ledger.flipped.append(machine.volume)
 
 

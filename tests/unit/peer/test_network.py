@@ -696,7 +696,7 @@ def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: PeerClu
     assert text.startswith(b"failed to save KV snapshot (")
     cluster.loop.advance(SECOND)
     assert cluster.loop.fatal_error is None
-    assert cluster.disks["m1"].list_dir("d/member/snap") == ["db", "history"]
+    assert cluster.disks["m1"].list_dir("d/member/snap") == ["db", "founded", "history"]
 
 
 def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: PeerCluster) -> None:

@@ -114,9 +114,23 @@ class Warnings(NullLog):
         self.text += f"{msg} {fields}\n"
 
 
-@pytest.mark.parametrize("responses", [{}, {"a": same()}, {"a": same(A)}, {"a": same(started(A), started(B), C)}])
+@pytest.mark.parametrize("responses", [{}, {"a": same()}, {"a": same(A)}])
 def test_initial_member_bootstraps_without_waiting(responses: dict[str, RunningCluster]) -> None:
     assert join_if_added(INITIAL, C.id, ScriptedPeers(responses), NullLog(), Newcomer()) is None
+
+
+def test_late_founder_takes_its_whole_log_from_the_leader_because_the_others_may_be_restored() -> None:
+    options, peers = BootstrapOptions(LISTED, peer_urls=C.peer_urls), ScriptedPeers({"a": same(started(A), B, C)})
+    bootstrap = Bootstrap(FakeLoop(), SimDisk(), NullLog(), ServerConfig(name="c", data_dir="/c"), options, peers)
+    with closing(bootstrap.run()) as components:
+        assert (components.member_id, components.raft_storage.last_index(), components.is_new) == (C.id, 0, True)
+        assert set(components.peers_to_dial()) == {A.id, B.id}
+
+
+def test_existing_does_not_take_an_id_that_has_started() -> None:
+    peers = ScriptedPeers({"a": same(A, B, C), "b": same(A, started(B), started(C))})
+    with pytest.raises(StartError, match="has already been bootstrapped"):
+        join(INITIAL, C.id, peers, NullLog(), Newcomer())
 
 
 @pytest.mark.parametrize(

@@ -631,7 +631,7 @@ def test_received_databases_that_were_never_installed_are_removed_at_the_start()
     node.stop()
     node.disk.write(f"d/member/snap/{snap_db_name(5)}", b"x" * 100)
     assert Node(disk=node.disk).start().get(b"k") == b"v"
-    assert node.disk.list_dir("d/member/snap") == ["db", "history"]
+    assert node.disk.list_dir("d/member/snap") == ["db", "founded", "history"]
 
 
 @pytest.mark.usefixtures("small_wal_segments")

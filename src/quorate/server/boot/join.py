@@ -152,14 +152,15 @@ def _newest(reported: list[RunningCluster], own_urls: list[str]) -> RunningClust
 
 
 def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, newcomer: Newcomer) -> Cluster | None:
-    """Return the running cluster that has added this member, or None if it may bootstrap `initial`. Raises StartError.
+    """Return the running cluster that this member may join, or None if it may bootstrap `initial`. Raises StartError.
 
     Blocks while a peer runs a cluster without this member. A peer that stops responding still counts, because its
     restart would otherwise let the waiting members form a second cluster.
     """
     own = initial.members[local_id]
     obstacles: dict[str, str] = {}  # by peer URL
-    for attempt in count():
+    attempts = count()
+    while True:
         reported = _ask(probe, _other_urls(initial, local_id), NEW_LIMIT_NS, None)
         if (running := _added_to(reported, own)) is not None:
             text = "joining the running cluster that has added this member; ignoring --initial-cluster-state=new"
@@ -174,9 +175,11 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
         obstacles |= {each.peer_url: _obstacle(each, initial.cluster_id, local_id) for each in reported}
         reason = "; ".join(filter(None, obstacles.values()))
         if not reason:
+            # A late founder writes no first entries. They equal those of a restore with etcd's IDs, so the leader of
+            # such a cluster would not send the restored keys.
             newcomer.hear(local_id, same)
-            break
-        if attempt % RETRIES_PER_WARNING == 0:
+            return initial if newcomer.trust == Trust.TRUSTED else None
+        if next(attempts) % RETRIES_PER_WARNING == 0:
             advice = (
                 f"To join that cluster, run `{replace_command(own)}`. To form a new cluster, correct "
                 "--initial-cluster and --initial-cluster-token or stop that peer, and restart this member"
@@ -184,7 +187,6 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
             log.warn(_CALLER, "waiting to be added to the cluster that a peer runs", reason=reason, advice=advice)
         if not probe.pause(RETRY_NS):
             raise StartError(f"cannot bootstrap a new cluster: {reason}")
-    return None
 
 
 def _has_same_urls(member: Member, own: Member) -> bool:
