@@ -119,7 +119,7 @@ DISK_LOSS: Final = (
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
         _seeds(7, "force-flag,empty-others"),
-        (Edit(_STARTUP, "self._force_flag and self.file.state.force_flag_seen", "False"),),
+        (Edit("auto_membership/force_flag.py", "not self.is_set or not state.force_flag_seen", "True"),),
     ),
     Fault(
         "other-history-followed",

@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.auto_membership.decisions import Reports, has_quorum
 from quorate.auto_membership.empty import Backups, Empty
+from quorate.auto_membership.force_flag import ForceFlag
 from quorate.auto_membership.repair import Repair
 from quorate.auto_membership.report import EMPTY, STARTING, PeerReport
 from quorate.auto_membership.rounds import Rounds, Setup
@@ -21,7 +22,7 @@ from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
-from quorate.server.history.quarantine import COPY, Quarantine
+from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 
@@ -38,24 +39,21 @@ class Startup:
         self._setup = Setup(loop, disk, log, config, options, StateFile(loop, disk, log, config.data_dir))
         self._loop, self._disk, self._log, self._config, self._options, self.file = self._setup
         self._backups = backups
-        self._force_flag = options.force_new_cluster
         self._token = loop.random_bits(63) + 1
         self._quarantine = Quarantine(disk, config.snap_dir)
+        self._force = ForceFlag(options, self.file, self._quarantine)
         self.rounds = Rounds(self._setup, self._report, self._decide)
 
     def begin(self) -> None:
         """Examine the member's files. Call this first. Raises StartError, CorruptError or OSError."""
         config, options = self._config, self._options
-        self._empty = Empty(self._setup, self.rounds, self._backups, self._force_flag)
+        self._empty = Empty(self._setup, self.rounds, self._backups, self._force.is_set)
         self.repair = Repair(self._setup, self.rounds, self._empty)
         self.file.load(lambda: has_data(self._loop, self._disk, config))
         if self.repair.resume_move():
             return
         if has_data(self._loop, self._disk, config):
-            # A copy that stays out cannot start once without the flag.
-            lone_copy = self._quarantine.read()[0] == COPY and len(options.initial_cluster) == 1
-            if self._force_flag and self.file.state.force_flag_seen and not lone_copy:
-                self._ignore_force("the previous start had it too; to use it again, start once without it")
+            self._force.defer_if_repeated()
             self.repair.begin()
         else:
             options.force_new_cluster = False
@@ -93,9 +91,9 @@ class Startup:
         peers = [] if components.member_id in cluster.members else self.file.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
         old = self.file.state
-        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag)
+        state = self._force.noted_in(State(0, cluster.cluster_id, peers), components.member_id)
         state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
-        if old.member_id or (self._force_flag and not old.force_flag_seen):
+        if old.member_id or (state.force_flag_seen and not old.force_flag_seen):
             self.file.save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
         else:
             self.file.remember(**vars(state))
@@ -112,16 +110,14 @@ class Startup:
         elif own.phase != STARTING:
             self.repair.decide(own, reports)
         elif has_quorum(own, self._options.initial_cluster, reports):
-            self._ignore_force("this member's cluster has a quorum")
+            self._options.force_new_cluster = False
+            reason = "this member's cluster has a quorum"
+            self._log.warn(CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason)
             self._begin_again()
         elif self._loop.monotonic_ns() < self.rounds.began_ns + FORCE_WAIT_NS:
             self.rounds.wait("checking that the cluster has no quorum before --force-new-cluster is obeyed")
         else:
             self.rounds.then()
-
-    def _ignore_force(self, reason: str) -> None:
-        self._options.force_new_cluster = False
-        self._log.warn(CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason)
 
     def _begin_again(self) -> None:
         try:

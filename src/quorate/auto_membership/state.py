@@ -1,4 +1,7 @@
-"""What automatic membership remembers across restarts. The file is in `member`, where upstream etcd ignores it."""
+"""What automatic membership remembers across restarts. The file is in `member`, where upstream etcd ignores it.
+
+A member without automatic membership has the file only if it was started with --force-new-cluster (`force_flag`).
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -29,6 +32,9 @@ class State:
     founding: bool = False
     force_flag_seen: bool = False
     """Whether the previous start had --force-new-cluster."""
+
+    forced_id: int = 0
+    """The member's ID, if it has ever obeyed --force-new-cluster."""
 
     removed: bool = False
     """The procedure "Undo a mistaken recovery" resets this with sed, so it depends on the file's exact format."""

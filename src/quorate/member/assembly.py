@@ -25,7 +25,9 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.api.served_calls import refuse_while_waiting
 from quorate.api.services import Services
+from quorate.auto_membership.force_flag import ForceFlag
 from quorate.auto_membership.presence import Gate, Presence
+from quorate.auto_membership.state import StateFile
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import CorruptError
@@ -83,8 +85,13 @@ class Assembly:
         """Start, or begin to wait. Raises StartError, CorruptError or OSError; after a wait, those are fatal."""
         host = self._host
         if not host.auto_membership:
-            Quarantine(host.disk, host.config.snap_dir).check_copy(host.options.force_new_cluster)
-            self.run(self.load())
+            file = StateFile(self._loop, host.disk, host.log, host.config.data_dir)
+            file.load(lambda: True)
+            quarantine = Quarantine(host.disk, host.config.snap_dir)
+            force = ForceFlag(host.options, file, quarantine)
+            force.defer_if_repeated()
+            quarantine.check_copy(host.options.force_new_cluster)
+            self.run(self.load(force.started))
             return
         from quorate.auto_membership.startup import Startup
 
@@ -96,7 +103,7 @@ class Assembly:
     def _start_unless_damaged(self, startup: Startup) -> None:
         try:
             startup.configure()
-            server = self.load()
+            server = self.load(startup.started)
         except CorruptError as error:
             if not startup.repair.damaged(error):
                 raise
@@ -121,16 +128,16 @@ class Assembly:
 
         startup.rounds.run(self._host.dialer, start)
 
-    def load(self) -> Server:
-        """The first half of `start`: open the files, and build and connect the server and its services."""
+    def load(self, started: Callable[[ServerComponents], None] | None = None) -> Server:
+        """The first half of `start`: open the files, call `started`, and build the server and its services."""
         host, startup = self._host, self.startup
         self.state.waits_for = lambda: "loading its data, or looking for its cluster; see its log"
         with ExitStack() as failed:
             components = host.boot()
             failed.callback(components.close)
             components.state = self.state
-            if startup is not None:
-                startup.started(components)
+            if started is not None:
+                started(components)
             gate = Gate(host.dialer) if host.dialer else None
             network = self._connect_peers(components, gate) if gate else None
             server = Server(components)

@@ -196,15 +196,13 @@ def test_interrupted_bootstrap_of_different_cluster_is_refused(member: Member, t
     assert "which never started, and --initial-cluster describes another cluster" in member.log_tail()
 
 
-def test_restart_warns_of_a_stale_peer_url_and_of_force_new_cluster(member: Member) -> None:
-    warnings = ("etcdctl member update", "remove --force-new-cluster")
+def test_forced_restart_warns_of_a_stale_peer_url(member: Member) -> None:
     member.start()
     member.stop()
-    assert not any(text in member.log_tail(1 << 20) for text in warnings)
+    assert "etcdctl member update" not in member.log()
     member.flags += ["--initial-advertise-peer-urls=http://127.0.0.1:1", "--force-new-cluster"]
     member.start()
     member.stop()
-    assert all(text in member.log_tail(1 << 20) for text in warnings)
     assert f"`ETCDCTL_ENDPOINTS={member.url} etcdctl member update" in member.log()
 
 

@@ -5,6 +5,7 @@ import pytest
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_HEARTBEAT, Entry, Message
 from quorate.server.history.evidence import UNRECORDED, contradicted_index, must_stop_serving, snapshot_doubt
 from quorate.server.history.id_file import IdFile
+from quorate.server.history.old_database import RollbackError
 from quorate.server.shared.state import OTHER_HISTORY
 from quorate.sim.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND
@@ -99,6 +100,25 @@ def test_old_database_is_kept_only_after_a_sign_and_if_there_is_room(case: str) 
     catch_up_by_snapshot(cluster, leader, follower)
     kept = disk.read(COPY) if disk.exists(COPY) else b""
     assert (b"old-key" in kept, b"new-key" in kept) == (case == "no id", False)
+
+
+@pytest.mark.parametrize("obstacle", ["holds an earlier copy", "of free space"])
+def test_snapshot_with_a_lower_revision_is_not_installed_without_a_copy(obstacle: str) -> None:
+    cluster, leader, follower = settled()
+    disk, path = cluster.disks[follower], "d/member/before-rollback.db"
+    for name in set(NAMES) - {follower}:
+        cluster.servers[name].history.after_snapshot("")
+    cluster.servers[follower].store.current_rev = 1000
+    if obstacle == "of free space":
+        disk.capacity = disk.used() + (100 << 20)
+    else:
+        disk.open(path, create=True).close()
+    with pytest.raises(AssertionError, match=f"already has revision 1000.*{obstacle}"):
+        catch_up_by_snapshot(cluster, leader, follower)
+    assert isinstance(cluster.loop.fatal_error, RollbackError)
+    cluster.loop.fatal_error = None
+    assert b"new-key" not in disk.read("d/member/snap/db")
+    assert not [name for name in disk.list_dir("d/member/snap") if ".snap" in name]
 
 
 @pytest.mark.tier("ci")

@@ -2,5 +2,6 @@
 
 Reading order: `bootstrap` (the whole sequence), then its steps: `dirs`, `initial_cluster`, `url_compare`, `join` and
 `initial_entries` for a first start; `wal`, `stored_state`, `restored_db`, `old_db`, `stuck_index`, `v2_keys` and
-`corruption_check` for a restart. `damage` classifies the errors.
+`corruption_check` for a restart; `unapplied` and `repeated_force` for --force-new-cluster. `damage`
+classifies the errors.
 """

@@ -29,8 +29,10 @@ Source: etcd's server/etcdserver/bootstrap.go, server/config/config.go, server/s
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.base.start_error import StartError
 from quorate.errors import LocalDamageError
 from quorate.interfaces import Disk, Log, Loop
@@ -56,7 +58,6 @@ from quorate.server.boot.initial_entries import (
     first_entries,
     force_new_cluster_entries,
     named_members,
-    removes,
 )
 from quorate.server.boot.join import (
     RESOLVE_LIMIT_NS,
@@ -68,9 +69,11 @@ from quorate.server.boot.join import (
     join_if_added,
 )
 from quorate.server.boot.old_db import old_database_error, replay_start
+from quorate.server.boot.repeated_force import ADVICE, other_voter_answers, reason_to_ignore
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.stuck_index import refuse_stuck_index
+from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.newcomer import Newcomer, Trust
@@ -112,6 +115,8 @@ class BootstrapOptions:
 
     new_cluster: bool = True
     force_new_cluster: bool = False
+    """Whether to force a new cluster. After the start, it says whether that has happened."""
+
     unsafe_no_fsync: bool = False
     registry: Registry | None = None
     """A discovery service that provides the members of a new cluster. `initial_cluster` then lists only this member."""
@@ -124,6 +129,12 @@ class BootstrapOptions:
 
     skip_v2_check: bool = False
     """Whether to start although the newest snapshot or the WAL has keys of the v2 API. See `v2_keys`."""
+
+    is_force_repeated: bool = False
+    """Whether this start and the previous one had --force-new-cluster. `repeated_force` then decides."""
+
+    forced_id: int = 0
+    """The member that has been forced in this data directory before, or 0."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
@@ -176,6 +187,8 @@ class Bootstrap:
         if known:
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         _check_storage_version(self.backend, self.log)
+        if not known:
+            self.options.force_new_cluster = False
         cluster = self._restart(index) if known else self._first_start(index)
         # A sole member may be a copy. Its original's cluster has the same IDs, and must not get the update.
         endpoints = ",".join(config.client_urls) if self.options.force_new_cluster or len(cluster.members) == 1 else ""
@@ -350,6 +363,7 @@ class Bootstrap:
             if index > 0:
                 text = f"the WAL is empty, but the database ({self.db_path}) has data"
                 raise LocalDamageError(config.wal_dir, -1, text)
+            self.options.force_new_cluster = False
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
         if self._checks_v2_keys():
@@ -360,8 +374,10 @@ class Bootstrap:
         cluster.load(self.backend)
         term = self._meta_number(TERM)
         correct_membership(cluster, self.backend, index, term, snapshot or Snapshot(), contents.entries, self.log)
+        if self.options.is_force_repeated:
+            self.options.force_new_cluster = self._obeys_repeated_force(contents, start.index, index, cluster)
         if self.options.force_new_cluster:
-            self._force_new_cluster(snapshot, contents, index, cluster)
+            self._force_new_cluster(contents, index, cluster)
         else:
             raise_commit(contents, index, term)
             # Save this before any new snapshot record, because records beyond the WAL's commit index are ignored.
@@ -491,37 +507,52 @@ class Bootstrap:
             _CALLER, "padded the WAL with empty entries up to the database index", path=path, entries=len(added)
         )
 
-    def _force_new_cluster(
-        self, snapshot: Snapshot | None, contents: WalContents, index: int, cluster: Cluster
-    ) -> None:
-        """Make this member a single-member cluster: drop uncommitted entries and remove all other members."""
-        state, local_id = contents.hard_state, cluster.local_id
+    def _obeys_repeated_force(self, contents: WalContents, start: int, index: int, cluster: Cluster) -> bool:
+        """`start` is the index of the snapshot that the WAL's entries follow, and `index` that of the database."""
+        entries, term, own_id = contents.entries, self._meta_number(TERM), cluster.local_id
+        lists = memberships(cluster.membership(), unapplied_entries(entries, index, term))
+        has_whole_wal = start + len(entries) >= index and not is_overwritten(entries, index, term)
+        decide = partial(reason_to_ignore, own_id, self.options.forced_id, has_whole_wal, lists)
+        # Only the last condition needs the peers, so most starts with a forgotten flag do not wait for them.
+        if reason := decide(False) or decide(other_voter_answers(own_id, lists, self.probe)):
+            reason = f"the previous start had it too, and {reason}"
+            self.log.warn(_CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason, advice=ADVICE)
+        return not reason
+
+    def _force_new_cluster(self, contents: WalContents, index: int, cluster: Cluster) -> None:
+        """Make this member a single-member cluster: commit all of its entries, and remove all other members."""
+        config, state, local_id = self.config, contents.hard_state, cluster.local_id
         old_commit = state.commit
-        last = contents.entries[-1].index if contents.entries else 0
-        # A change of the commit index alone is not written to the WAL, so the database may know a later one.
-        commit = min(max(old_commit, index), max(last, old_commit))
+        unapplied = unapplied_entries(contents.entries, index, self._meta_number(TERM))
+        commit = max(old_commit, index + len(unapplied))
         entries = [entry for entry in contents.entries if entry.index <= commit]
-        if local_id in cluster.removed or removes(entries, local_id):
+        last = memberships(cluster.membership(), unapplied)[-1]
+        if local_id in last.removed:
+            command = f"etcdutl snapshot restore {self.db_path} --skip-hash-check --data-dir NEW"
+            if unapplied:  # a restore of the database would lack them
+                flags = {"data-dir": config.data_dir, "wal-dir": config.dedicated_wal_dir}
+                flags["peer-urls"] = ",".join(self.options.peer_urls)
+                command = "quorate recover" + "".join(f" --{k}={shell_word(v)}" for k, v in flags.items() if v)
             raise StartError(
                 f"member {hex_id(local_id)} was removed from its cluster and cannot use --force-new-cluster; to start "
-                f"a new cluster from its data, run: etcdutl snapshot restore {self.db_path} "
-                "--skip-hash-check --data-dir NEW"
+                f"a new cluster from its data, run: {command}"
             )
         quarantine = Quarantine(self.disk, self.config.snap_dir)
         is_copy = quarantine.read()[0] == COPY
         if is_copy and cluster.urls_taken(self.options.peer_urls, local_id):
             found = "at another member's peer URL, --force-new-cluster would make the running members exit"
             raise CopyError(quarantine.copy_advice(found))
-        check_loads(self.backend.tx)  # before any entry is dropped
+        check_loads(self.backend.tx)  # before the WAL is changed
         # A snapshot from the old leader, left uninstalled by a crash, would become valid once the log reached it.
-        remove_beyond(self.disk, self.config.snap_dir, commit)
-        added = force_new_cluster_entries(named_members(snapshot, entries), local_id, state.term, commit)
-        self.wal.save(None, added)
+        remove_beyond(self.disk, config.snap_dir, max(old_commit, index))
+        votes = {each.id: not each.is_learner for each in last.members.values()}
+        added = force_new_cluster_entries(votes, local_id, state.term, commit)
+        contents.entries = entries + added
+        contents.hard_state = HardState(state.term, state.vote, commit + len(added))
+        self.wal.save(contents.hard_state, added)  # with the commit index, because the next start may ignore the flag
         self.wal.sync()
         if is_copy:
             quarantine.write("", "")  # not earlier, or a failed start would let it act as the original again
-        contents.entries = entries + added
-        contents.hard_state = HardState(state.term, state.vote, commit + len(added))
         fields: dict[str, object] = {
             "cluster-id": hex_id(cluster.cluster_id),
             "local-member-id": hex_id(local_id),
@@ -529,7 +560,6 @@ class Bootstrap:
             "commit-index": contents.hard_state.commit,
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
-        self.log.warn(_CALLER, "remove --force-new-cluster now; another start with it can remove all other members")
 
     # -- Common
 

@@ -41,11 +41,6 @@ def named_members(snapshot: Snapshot | None, entries: list[Entry]) -> dict[int, 
     return votes
 
 
-def removes(entries: list[Entry], member_id: int) -> bool:
-    """Return whether any of the entries removes a member."""
-    return any(change.type == REMOVE_NODE and change.node_id == member_id for change in conf_changes(entries))
-
-
 def filling_entries(last: int, index: int, term: int) -> list[Entry]:
     """Return empty entries from `last` + 1 to `index`."""
     return [Entry(ENTRY_NORMAL, term, number, None) for number in range(last + 1, index + 1)]

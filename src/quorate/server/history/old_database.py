@@ -1,13 +1,16 @@
 """Keeps a copy of the database if a snapshot that may be of another history is about to replace it.
 
 The copy is complete before the WAL records the snapshot, because a restart would then finish the installation. An
-existing copy is never replaced. If no copy can be made, that is logged and the snapshot is installed anyway.
+existing copy is never replaced. If no copy can be made, that is logged and the snapshot is installed anyway, unless it
+has a lower revision. The database may then be the only one with acknowledged writes, so the member stops instead.
 """
 
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from quorate.base.start_error import StartError
+from quorate.base.units import human_bytes
 from quorate.errors import CorruptError
 from quorate.interfaces import File
 from quorate.mvcc.compaction import read_meta_revision
@@ -23,6 +26,12 @@ SPARE_BYTES: Final = 256 << 20  # the copy leaves this much for the WAL, and the
 CHUNK_BYTES: Final = 1 << 20
 
 _CALLER: Final = "server/history/old_database.py"
+
+
+class RollbackError(StartError):
+    """The member stops, because a snapshot would destroy writes of which it cannot keep a copy."""
+
+    headline = "refusing the leader's snapshot; stopping the member"
 
 
 class OldDatabase:
@@ -82,6 +91,14 @@ class OldDatabase:
         if error is None:
             advice = "if keys are missing, use `etcdutl snapshot restore --skip-hash-check`; otherwise delete the copy"
             log.warn(_CALLER, f"{text}; kept the old database", reason=self._doubt, path=self._path, advice=advice)
+        elif self._path.endswith(ROLLBACK_NAME):
+            refusal = RollbackError(
+                f"{self._doubt}, and cannot keep a copy of its database: {error}. The database is unchanged, and may "
+                "have writes that the cluster has lost. Move an earlier copy away, or free disk space, and start the "
+                "member again"
+            )
+            self._loop.work(self._discard_all, lambda _result, _error: self._loop.fatal(refusal))
+            return
         else:
             log.warn(_CALLER, f"{text}; cannot keep the old database", reason=self._doubt, error=str(error))
             self._loop.work(self._discard, lambda _result, _error: None)
@@ -93,8 +110,8 @@ class OldDatabase:
         self._discard()  # a crash may have left a partial copy
         if self._disk.exists(self._path):
             raise OSError(f"{self._path} holds an earlier copy")
-        if self._disk.free_space(self._directory) < 2 * size + SPARE_BYTES:
-            raise OSError(f"not enough free space in {self._directory}")
+        if self._disk.free_space(self._directory) < (needed := 2 * size + SPARE_BYTES):
+            raise OSError(f"{self._directory} has less than {human_bytes(needed)} of free space")
         self._file = self._disk.open(self._temporary, create=True)
 
     def _write(self) -> bool:
@@ -111,6 +128,10 @@ class OldDatabase:
         self._disk.rename(self._temporary, self._path)
         self._disk.sync_dir(self._directory)
         return True
+
+    def _discard_all(self) -> None:
+        self._discard()
+        self._disk.remove(self._received.path)  # or each restart would leave another one
 
     def _discard(self) -> None:
         if self._file is not None:

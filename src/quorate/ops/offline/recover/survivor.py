@@ -14,11 +14,11 @@ from quorate.ops.offline.contents import read_snap
 from quorate.ops.offline.files import BackupError, Paths, meta_value, reading
 from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
-from quorate.raft.codec import decode_conf_change
-from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState, Snapshot
+from quorate.raft.types import ENTRY_CONF_CHANGE, Entry, HardState, Snapshot
 from quorate.server.apply.shadow import Shadow
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
+from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, read_metadata, read_wal
 from quorate.server.history.quarantine import NEW, Quarantine
 from quorate.storage.snapfile import snap_db_name, snap_name
@@ -217,11 +217,10 @@ def _survivor(
     applied, entries = stored.index, contents.entries
     last_term, last_index = (entries[-1].term, entries[-1].index) if entries else (start.term, start.index)
     # If the WAL was copied before the database, it may end too early, or with entries that were overwritten later.
-    is_stale = any(each.index == applied and stored.term not in (0, each.term) for each in entries)
-    if applied > last_index or is_stale:
+    if applied > last_index or is_overwritten(entries, applied, stored.term):
         last_term, last_index = stored.term or last_term, applied
     commit = min(max(contents.hard_state.commit, applied), last_index)
-    unapplied = [each for each in entries if applied < each.index <= last_index]
+    unapplied = unapplied_entries(entries, applied, stored.term)
     changes = [each for each in unapplied if each.type == ENTRY_CONF_CHANGE]
     return Survivor(
         host=host,
@@ -233,7 +232,7 @@ def _survivor(
         last_term=last_term,
         last_index=last_index,
         commit_index=commit,
-        members=_members_after(stored.membership, changes),
+        members=sorted(memberships(stored.membership, changes)[-1].members.values(), key=lambda each: each.id),
         is_changing=any(each.index > commit for each in changes),
         contents=read_contents(disk, db_path, unapplied, sample_log(disk, paths.wal, last_index)),
     )
@@ -278,12 +277,3 @@ def _owner(disk: Disk, wal: str) -> tuple[int, int]:
 def _read_database(disk: Disk, path: str) -> StoredState:
     with reading(disk, path, NullLog(), wait=False) as (_, tx):
         return read_state(tx)
-
-
-def _members_after(stored: Membership, changes: list[Entry]) -> list[Member]:
-    cluster = Cluster.from_membership(NullLog(), stored, NO_LIMIT)
-    for entry in changes:
-        change = decode_conf_change(entry.data or b"")
-        if change.node_id and cluster.validate(change.type, change.node_id, change.context or b"") is None:
-            cluster.apply(change.type, change.node_id, change.context or b"")
-    return cluster.member_list()
