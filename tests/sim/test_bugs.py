@@ -86,6 +86,7 @@ def test_every_entry_into_autopilot_is_supervised(monkeypatch):
         own.agent.status._due_ns = 0
         parts += [own.rounds_part, own.actions_part, own.limits_part]
     cluster.alarm(cluster.server.member_id)
+    cluster.run(3)
     cluster.fragment()
     cluster.run(5)
     for _ in range(40):

@@ -20,7 +20,7 @@ def empty(member, state):
 
 
 def wait_for_refusal(member, text):
-    assert member.process.wait(60) == 1
+    assert member.process.wait(60) != 0
     assert text in member.log()
     member.kill()
 

@@ -55,7 +55,7 @@ def test_only_the_sender_of_a_refused_message_confirms_a_running_member():
 
 
 def raft(last_term=1, first_index=1, term=2, vote=0, lead=0):
-    log = SimpleNamespace(first_index=lambda: first_index, last_term=lambda: last_term)
+    log = SimpleNamespace(first_index=lambda: first_index, last_index=lambda: 3, last_term=lambda: last_term)
     return SimpleNamespace(log=log, term=term, vote=vote, lead=lead)
 
 
@@ -88,6 +88,12 @@ def test_rejoining_member_votes_only_with_the_other_voter_until_it_has_caught_up
     assert not newcomer.admits(message(MSG_VOTE, C, log_term=4), behind)
     assert not newcomer.admits(message(MSG_VOTE_RESP, C), behind)
     assert newcomer.admits(message(MSG_VOTE, C, log_term=5), raft(last_term=5, term=5, lead=A))
+
+
+def test_rejoining_member_ignores_a_heartbeat_for_its_lost_disk():
+    newcomer = Newcomer(fellow_id=A)
+    assert not newcomer.admits(Message(MSG_HEARTBEAT, B, A, 2, commit=4), raft())
+    assert newcomer.admits(Message(MSG_HEARTBEAT, B, A, 2, commit=3), raft())
 
 
 def test_advice_for_one_of_two_voters_does_not_wait_for_a_quorum():

@@ -30,7 +30,7 @@ from quorate.base.start_error import StartError
 from quorate.membership.member import Member, hex_id
 from quorate.raft.core import Raft
 from quorate.raft.log import Log
-from quorate.raft.types import MSG_PRE_VOTE, MSG_PRE_VOTE_RESP, MSG_VOTE, MSG_VOTE_RESP, Message
+from quorate.raft.types import MSG_HEARTBEAT, MSG_PRE_VOTE, MSG_PRE_VOTE_RESP, MSG_VOTE, MSG_VOTE_RESP, Message
 from quorate.server.history.evidence import BOOTSTRAP_TERM
 
 # What a running member says about its Raft log. It says nothing if the log has an unapplied membership change.
@@ -102,6 +102,8 @@ class Newcomer:
                 return kind in _RESPONSES or (kind in _REQUESTS and message.log_term <= BOOTSTRAP_TERM)
             self.trust = Trust.TRUSTED
         elif self.trust == Trust.REJOINING:
+            if kind == MSG_HEARTBEAT and message.commit > log.last_index():
+                return False  # it was sent to the lost disk, and has waited for this process to accept connections
             if not raft.lead or log.last_term() != raft.term:
                 return not is_election or message.frm == self.fellow_id
             self.trust = Trust.TRUSTED
