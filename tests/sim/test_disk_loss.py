@@ -24,25 +24,24 @@ def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
 
 
 @pytest.mark.tier("ci")
-@pytest.mark.parametrize("seed", [*range(1, 7), 10, 100636, 102171])
+@pytest.mark.parametrize("seed", [*range(1, 7), 10, 100636])
 def test_random_faults_violate_no_invariant(seed: int) -> None:
     make_run(LossPlan(seed)).run()
 
 
 @pytest.mark.tier("ci")
 @pytest.mark.parametrize(
-    ("fault", "first_seed", "situation"),
+    ("fault", "situation"),
     [
-        ("empty-one", 1, "joins"),
-        ("empty-all", 1, "restores finished"),
-        ("empty-others", 3, "members that refused another history"),
-        ("grow", 1, "joins"),
-        ("remove", 1, "removed members that stayed out"),
-        ("force-flag", 1, "force flags ignored"),
+        ("empty-one", "joins"),
+        ("empty-all", "restores finished"),
+        ("grow", "joins"),
+        ("remove", "removed members that stayed out"),
+        ("force-flag", "force flags ignored"),
     ],
 )
-def test_fault_reaches_its_situation(fault: str, first_seed: int, situation: str) -> None:
-    assert any(finished_run(seed, 3, [fault]).reached[situation] for seed in range(first_seed, 90, 3))
+def test_fault_reaches_its_situation(fault: str, situation: str) -> None:
+    assert any(finished_run(seed, 3, [fault]).reached[situation] for seed in range(1, 90, 3))
 
 
 @pytest.mark.tier("ci")

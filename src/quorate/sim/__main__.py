@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count, islice
 
-from quorate.sim.disk_loss.plan import FAULTS, TWINS, VOLUME_FAULTS, LossPlan
+from quorate.sim.disk_loss.plan import FAULTS, MANUAL_FAULTS, SEQUENCES, TWINS, VOLUME_FAULTS, LossPlan
 from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.disk_loss.volume_run import make_run
 from quorate.sim.harm.verdict import judge
@@ -50,8 +50,8 @@ class Runner:
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
         plan: Plan
-        if self.scenario == "disk-loss":
-            plan = LossPlan(seed, self.members)
+        if self.scenario in ("disk-loss", "manual-membership"):
+            plan = LossPlan(seed, self.members, manual=self.scenario == "manual-membership")
         elif self.scenario == "leader-changes":
             plan = Plan(seed, self.members or (3, 3, 5)[seed % 3])
             plan.use_leader_changes()
@@ -146,18 +146,19 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
         "--scenario",
-        choices=("general", "disk-loss", "leader-changes", "floods", "harm"),
+        choices=("general", "disk-loss", "manual-membership", "leader-changes", "floods", "harm"),
         default="general",
-        help="disk-loss empties disks, with and without --auto-membership; leader-changes has short runs in which "
-        "proposals are lost, delayed and repeated; floods has short runs with bursts of writes and small admission "
-        "windows; harm looks for requests that fail only with admission, autopilot and prefix limits "
-        "(default: general)",
+        help="disk-loss empties disks, with and without --auto-membership; manual-membership has only the "
+        "runs without it; leader-changes has short runs in which proposals are lost, delayed and repeated; floods has "
+        "short runs with bursts of writes and small admission windows; harm looks for requests that fail only with "
+        "admission, autopilot and prefix limits (default: general)",
     )
     parser.add_argument(
         "--faults",
         default="",
         help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}; for disk-loss: {', '.join(FAULTS)}"
-        f"; or, for its bad volumes: {', '.join(VOLUME_FAULTS)}; or {TWINS}",
+        f"; or, for its bad volumes: {', '.join(VOLUME_FAULTS)}; or {TWINS}"
+        f"; for manual-membership: {', '.join([*MANUAL_FAULTS, *SEQUENCES])}",
     )
     parser.add_argument(
         "--without",

@@ -6,8 +6,9 @@ flags makes twins.
 
 Any subset of the disks is emptied under a light write load, also during a bootstrap, a join or a restore. Runs add
 crashes, pauses, partitions, late DNS, growth to three and five members, removals, stale requests to join, and a
-leftover --force-new-cluster. A third of the seeds run without --auto-membership. Those with bad volumes have autopilot,
-and power cuts during the repairs. The last line of the output says how often each situation was reached.
+leftover --force-new-cluster. Those with bad volumes have autopilot, and power cuts during the repairs. A third of the
+seeds run without --auto-membership; `manual` describes their faults and checks. The last line of the output says how
+often each situation was reached.
 
 A run can have several clusters and histories, so it has its own checks instead of the observer and the model:
 
@@ -23,14 +24,13 @@ A run can have several clusters and histories, so it has its own checks instead 
 
 Limits:
 
-- Without --auto-membership, an emptied member votes under its old ID, as in etcd. It can exit with `tocommit is out of
-  range`, or help to fork one history. The scenario counts both, and does not fail.
 - A reverted member, a member with a cut WAL, and a copy whose original is silent can lose writes or fork the log with
   their votes. The scenario counts that too.
 - The archive is one database that `snapshot restore` installs. The backup agent, TLS and authentication do not run.
-- Every start gets the current --initial-cluster, so no member restarts with an outdated list. No member has --wal-dir.
+- With --auto-membership, every start gets the current --initial-cluster. No member has --wal-dir.
 
 Reading order: `plan` (the seed's settings), `ledger` (what each disk holds, and the safety checks), `site` (the state
 that machines share), `archive` (backups), `machine` (a member's process), `repair` (the operator, and the liveness
-check), `run` (the faults and the phases), `files` and `volume_run` (the same for bad volumes), and `twin_run`.
+check), `run` (the faults and the phases), `files` and `volume_run` (the same for bad volumes), `twin_run`,
+and `manual`.
 """

@@ -1,6 +1,7 @@
 """Copies and damages the files of a member. All changes are durable, and count as no disk operation."""
 
 import random
+from contextlib import closing
 from typing import Final
 
 from quorate.sim.disk import SimDisk
@@ -34,6 +35,14 @@ def install(disk: SimDisk, image: Image) -> None:
         for depth in range(len(folders)):
             disk.sync_dir("/".join(folders[:depth]))
         disk.write(path, content)
+
+
+def shorten_wal(disk: SimDisk, segment_bytes: int) -> None:
+    """Truncate the WAL of an offline command. Most of its segment is only preallocated, and slow to copy."""
+    for name in disk.list_dir("d/member/wal"):
+        with closing(disk.open(f"d/member/wal/{name}")) as segment:
+            segment.truncate(segment_bytes)
+            segment.sync()
 
 
 def value_of(key: bytes, flipped: bool = False) -> bytes:

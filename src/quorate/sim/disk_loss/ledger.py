@@ -3,8 +3,8 @@
 Every write creates a new key, so a member's data is a list of keys in the order of their revisions. The first key
 identifies the history.
 
-Without --auto-membership, an emptied member votes under its old ID, so one history can fork, as in etcd. A member
-cannot always detect that. Forks are therefore counted there, and are violations only with the setting.
+A reverted member or a copy votes without entries that were acknowledged under its ID, so one history can fork. Forks
+are counted after such a fault, and are violations otherwise.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from quorate.mvcc.watch.watcher import FROM_KEY
 from quorate.proto.kv_pb2 import KeyValue
-from quorate.raft.types import NO_LIMIT
+from quorate.raft.types import NO_LIMIT, Entry
 from quorate.server.core import Server
 from quorate.server.history.quarantine import DIVERGED
 from quorate.sim.disk_loss.files import value_of
@@ -31,7 +31,6 @@ class Volume:
     cluster_id: int = 0
     restored: bool = False
     keys: list[bytes] = field(default_factory=list)
-    entries: dict[int, tuple[int, bytes]] = field(default_factory=dict)  # committed terms and data, by index
 
     # What was last checked in the current process:
     revision: int = 0
@@ -41,10 +40,6 @@ class Volume:
     @property
     def has_data(self) -> bool:
         return self.restored or self.member_id != 0
-
-    def agrees_with(self, other: Volume) -> bool:
-        """Return whether both disks have the same keys, and no committed entries that differ."""
-        return self.keys == other.keys and all(other.entries.get(at, own) == own for at, own in self.entries.items())
 
 
 def keys_of(server: Server) -> list[bytes]:
@@ -63,18 +58,24 @@ def has_flipped_value(server: Server) -> bool:
     return any(value != value_of(key) for key, value in values_of(server).items())
 
 
+def newly_committed(volume: Volume, server: Server) -> list[Entry]:
+    """Return the entries that a member has committed since the previous call, unless a snapshot has replaced them."""
+    log = server.node.raft.log
+    first, volume.committed = max(volume.committed + 1, log.first_index()), server.raft.committed_index
+    return log.slice(first, volume.committed + 1, NO_LIMIT) if first <= volume.committed else []
+
+
 class Ledger:
     """Observes all members. Its methods raise Violation. `reach` counts a situation."""
 
-    def __init__(self, auto: bool, reach: Callable[[str], None]) -> None:
+    def __init__(self, reach: Callable[[str], None]) -> None:
         self.acknowledged: set[bytes] = set()
         self.dismissed: set[int] = set()  # the member IDs that the operator has asked to remove
         self.diverged = False  # some members with one cluster ID have had contradicting Raft logs
         self.volumes: dict[int, Volume] = {}  # the first disk of each member ID
         self.removed: set[int] = set()  # the member IDs whose removal some member has applied
         self.flipped: list[Volume] = []  # the disks on which a value was changed
-        self.may_fork = not auto  # a member may vote without entries that were acknowledged under its ID
-        self._auto = auto
+        self.may_fork = False  # a member may vote without entries that were acknowledged under its ID
         self._reach = reach
         self._entries: dict[int, dict[int, tuple[int, bytes]]] = {}  # committed terms and data, by cluster and index
         self._first_keys: dict[bytes, bytes] = {}  # the history of each key
@@ -85,10 +86,14 @@ class Ledger:
         if volume.member_id and (volume.member_id, volume.cluster_id) != ids:
             raise Violation(f"{volume.name} has data, but started with other IDs")
         first = self.volumes.setdefault(server.member_id, volume)
-        if self._auto and first is not volume:
+        if first is not volume:
             raise Violation(f"member ID {server.member_id:x} names two disks, {first.name} and {volume.name}")
         volume.member_id, volume.cluster_id = ids
         volume.revision = volume.committed = volume.leading_term = 0
+
+    def acknowledge(self, _volume: Volume, key: bytes) -> None:
+        """Record a write that a member has acknowledged."""
+        self.acknowledged.add(key)
 
     def recovered(self, volume: Volume) -> None:
         """Accept that a cluster continues with the data of one survivor."""
@@ -119,10 +124,9 @@ class Ledger:
         volume.evidence = volume.diverged and flipped
 
     def _check_entries(self, volume: Volume, server: Server) -> None:
-        log, known = server.node.raft.log, self._entries.setdefault(server.cluster_id, {})
-        first, volume.committed = max(volume.committed + 1, log.first_index()), server.raft.committed_index
-        for entry in log.slice(first, volume.committed + 1, NO_LIMIT) if first <= volume.committed else ():
-            content = volume.entries[entry.index] = entry.term, entry.data or b""
+        known = self._entries.setdefault(server.cluster_id, {})
+        for entry in newly_committed(volume, server):
+            content = entry.term, entry.data or b""
             if known.setdefault(entry.index, content) != content:
                 self._diverge(f"one cluster ID names two clusters: {volume.name} committed another entry {entry.index}")
         for member_id in server.cluster.removed - self.dismissed:
@@ -146,6 +150,9 @@ class Ledger:
             self._reach("runs with diverged logs")
         self.diverged = True
 
+    def _is_forked(self, _volume: Volume) -> bool:
+        return self.diverged
+
     def _check_keys(self, volume: Volume, server: Server) -> None:
         keys, old = keys_of(server), volume.keys
         replaying = server.store.current_rev > volume.revision and keys == old[: len(keys)]
@@ -155,7 +162,7 @@ class Ledger:
         if any(self._first_keys.setdefault(key, keys[0]) != keys[0] for key in keys):
             raise Violation(f"{volume.name} has mixed the keys of two histories")
         if keys[: len(old)] != old:
-            if not self.diverged or keys[:1] != old[:1]:
+            if not self._is_forked(volume) or keys[:1] != old[:1]:
                 raise Violation(f"the data of {volume.name} was overwritten by another history")
             self._reach("overwrites by a fork of the same history")
         volume.keys = keys

@@ -10,7 +10,10 @@ from quorate.auto_membership.state import load_state
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import LostEntriesError
-from quorate.peer.exchange import Dialled
+from quorate.ops.offline.restore import RestoreOptions, restore
+from quorate.peer.exchange import Dialer, Dialled
+from quorate.peer.network import Network
+from quorate.peer.versions import Identity
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.join import Answer
 from quorate.server.core import Server
@@ -20,7 +23,7 @@ from quorate.sim.boot import RemoteMembers, SimHost
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.archive import Archive
 from quorate.sim.disk_loss.ledger import Volume, has_flipped_value
-from quorate.sim.disk_loss.site import Site
+from quorate.sim.disk_loss.site import Backup, Site
 from quorate.sim.environment import Violation
 from quorate.sim.node import ChargedDisk, Node
 from quorate.sim.wires import Port
@@ -72,6 +75,9 @@ class _Host(SimHost):
         self.node.before_boot()
         return super().boot()
 
+    def network(self, dialer: Dialer, identity: Identity) -> Network:
+        return self.node.network(dialer, identity)
+
     def attach(self, server: Server, components: ServerComponents, services: Services) -> None:
         super().attach(server, components, services)
         self.node.booted(server)
@@ -83,6 +89,8 @@ class _Host(SimHost):
 class Machine(Node):
     """A name and a peer URL, across restarts and disks."""
 
+    volume_type = Volume
+
     def __init__(
         self, site: Site, name: str, member_name: str = "", listed: dict[str, list[str]] | None = None
     ) -> None:
@@ -92,6 +100,7 @@ class Machine(Node):
         self.force_flag = False
         self.may_force = False  # the operator wants --force-new-cluster to be obeyed
         self.new_cluster = True  # --initial-cluster-state
+        self.token = "sim"  # --initial-cluster-token
         self.advertised: list[str] = []  # its peer URLs, if they are not those of --initial-cluster
         self.cut_in_boot = False  # the power fails while the next server starts
         self.down_until_ns = 0
@@ -108,7 +117,7 @@ class Machine(Node):
 
     def _new_volume(self) -> None:
         self._disks += 1
-        self.volume = self.site.volumes[self.name] = Volume(f"{self.name} (disk {self._disks})")
+        self.volume = self.site.volumes[self.name] = self.volume_type(f"{self.name} (disk {self._disks})")
         self.left = False  # the member has recorded its removal
         self._original: Volume | None = None  # of which this disk is a copy
         self._damaged_data: list[bytes] = []  # the files that a damaged member must keep
@@ -146,6 +155,13 @@ class Machine(Node):
         files.install(self.disk, files.image_of(other.disk))
         self._original, self.volume.member_id = other.volume, other.volume.member_id
 
+    def restore_from(self, backup: Backup, options: RestoreOptions) -> None:
+        """Run `snapshot restore` on the empty disk."""
+        self.disk.write(options.path, backup.database)
+        options.data_dir, options.skip_hash_check = self._config.data_dir, True
+        restore(self.disk, options, self.lines)
+        files.shorten_wal(self.disk, self.site.plan.segment_bytes)
+
     def has_files(self) -> bool:
         """Return whether the disk has the database and the WAL of a member that is not being replaced."""
         intact = self.volume.keys and not self._damaged_data and self.disk.exists(files.DATABASE)
@@ -179,21 +195,25 @@ class Machine(Node):
     def _begin(self) -> None:
         site = self.site
         urls = self.advertised or self._listed[self._config.name]
-        self.options = BootstrapOptions(dict(self._listed), "sim", urls, self.new_cluster, self.force_flag)
+        self.options = BootstrapOptions(dict(self._listed), self.token, urls, self.new_cluster, self.force_flag)
         self.options.replay_old_database = site.plan.auto
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns
         host = _Host(site, self, self._config, self.options)
         host.auto_membership, host.probe = site.plan.auto, _Probe(site, self)
-        host.backups = self._archive = Archive(site, self) if site.plan.auto and site.plan.archive else None
+        host.backups = self._archive = Archive(site, self) if site.plan.archive else None
         port = site.ports[self.url] = _Port(site, self, lambda: host.handler)
         self.on_end = self._close
         try:
             host.start(port)
         except StartError as error:
-            if site.plan.auto or self.volume.keys:
-                raise Violation(f"the healthy member {self.volume.name} cannot start: {error}") from error
-            site.log_line(self.name, "error", str(error), {})
-            self.kill()
+            self._refused(error)
+
+    def network(self, dialer: Dialer, identity: Identity) -> Network:
+        """Return the peer transport of a new process."""
+        return Network(self.loop, self.lines, dialer, identity)
+
+    def _refused(self, error: StartError) -> None:
+        raise Violation(f"the healthy member {self.volume.name} cannot start: {error}") from error
 
     def _close(self, silently: bool) -> None:
         self.site.ports.pop(self.url).die(silently)
@@ -239,7 +259,6 @@ class Machine(Node):
         self.kill()
 
     def _stopped(self, error: BaseException) -> None:
-        reuses_id = self.site.ledger.volumes.get(self.volume.member_id, self.volume) is not self.volume
         if self.is_copy and isinstance(error, (CopyError, LostEntriesError)):
             self.kill()
         elif isinstance(error, CopyError) and not self.site.plan.one_volume:
@@ -250,10 +269,6 @@ class Machine(Node):
             self.site.reach("reverts detected")
             self.disk.no_faults()
             self.startup.repair.failed(error)
-            self.kill()
-        elif reuses_id and "tocommit" in str(error):
-            # As in etcd, the leader still counts the entries that the lost disk had acknowledged under this ID.
-            self.site.reach("exits of emptied members with an old ID")
             self.kill()
         else:
             super()._stopped(error)

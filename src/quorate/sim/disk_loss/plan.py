@@ -19,6 +19,25 @@ VOLUME_FAULTS: Final = (
 )  # fmt: skip
 """The kinds that `volume_run` implements. A run has only these, or none of them."""
 
+MANUAL_FAULTS: Final = (
+    "empty-one", "empty-some", "empty-others", "crash", "crash-inside", "pause", "partition", "late-dns", "add",
+    "remove", "replace", "absence", "stale-members", "repair",
+)  # fmt: skip
+"""The kinds that `manual.run` implements, without --auto-membership."""
+
+SEQUENCES: Final = {
+    "lagging-peer": (3, 3, 4, 5),
+    "unapplied-add": (2,),
+    "two-voters": (2, 3, 3),
+    "empty-majority": (3, 3, 5),
+    "empty-first": (2, 3, 3),
+    "restore": (3, 3, 5),
+    "reinstall": (2, 3, 3),
+    "late-founder": (3,),
+    "unstored-founder": (3,),
+}
+"""What `manual.sequences` does before those faults, and the sizes of the clusters that each sequence needs."""
+
 TWINS: Final = "twins"
 """The fault of `twin_run`. A run that has it has no other."""
 
@@ -32,10 +51,14 @@ class LossPlan(Plan):
     Every tenth seed has twins instead.
     """
 
-    def __init__(self, seed: int, members: int = 0) -> None:
+    kubeadm: bool = False  # the first member lists only itself, and the others are added
+    becomes_existing: bool = False  # the operator sets --initial-cluster-state=existing once the cluster has formed
+
+    def __init__(self, seed: int, members: int = 0, manual: bool = False) -> None:
+        """With `manual`, every seed runs without --auto-membership."""
         rng = random.Random(f"{seed}/disk-loss")
         super().__init__(seed, members or rng.choice((1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
-        self.auto = seed % _KINDS_OF_RUNS != 0
+        self.auto = seed % _KINDS_OF_RUNS != 0 and not manual
         self.faults = [name for name in FAULTS if rng.random() < (0.7 if name == "empty-one" else 0.4)]
         self.steps = rng.randrange(2, 8)
         self.archive = self.auto and rng.random() < 0.5
@@ -51,10 +74,20 @@ class LossPlan(Plan):
             self.links = LinkFaults(30 * MILLISECOND, 100 * MILLISECOND)
         self.one_volume = rng.random() < 0.6
         self.calm = rng.random() < 0.4  # no crash, pause or partition follows the bad volumes
-        if seed % _KINDS_OF_RUNS == 2:
-            self.faults = list(VOLUME_FAULTS)
-        if seed % _TWINS_EVERY == 0:
+        if seed % _TWINS_EVERY == 0 and not manual:
             self.faults = [TWINS]
+        elif not self.auto:
+            self._use_manual_membership(rng)
+        elif seed % _KINDS_OF_RUNS == 2:
+            self.faults = list(VOLUME_FAULTS)
+
+    def _use_manual_membership(self, rng: random.Random) -> None:
+        self.faults = [name for name in MANUAL_FAULTS if rng.random() < (0.7 if name == "empty-one" else 0.4)]
+        self.steps = rng.randrange(2, 7)
+        if rng.random() < 0.6:
+            self.faults.insert(0, rng.choice(["lagging-peer", *SEQUENCES]))
+        self.kubeadm, self.becomes_existing = rng.random() < 0.35, rng.random() < 0.4
+        self.strict_reconfig = rng.random() < 0.4  # each addition then waits for 5 s
 
     def has_bad_volumes(self) -> bool:
         return any(fault in VOLUME_FAULTS for fault in self.faults)
@@ -67,6 +100,8 @@ class LossPlan(Plan):
         archive = (", archive to restore" if self.may_restore else ", archive") if self.archive else ""
         if self.has_bad_volumes():
             archive = f", {'one bad volume' if self.one_volume else 'bad volumes'}{', calm' if self.calm else ''}"
+        if not self.auto:
+            archive = ", kubeadm" if self.kubeadm else ", existing" if self.becomes_existing else ", new"
         return (
             f"{self.members} members {'with' if self.auto else 'without'} --auto-membership{archive}, "
             f"{self.steps} faults of {','.join(self.faults)}, snapshot {self.snapshot_count}/{self.catchup_entries}"

@@ -52,7 +52,7 @@ class Repair:
             if is_whole(machines):
                 return
             self._tend_members()
-            best = max(filter(_is_survivor, machines), key=_log_position, default=None)
+            best = max(filter(_is_survivor, machines), key=log_position, default=None)
             down = any(machine.volume.has_data and machine.server is None for machine in machines)
             without_quorum = 0 if down or (best is not None and self._has_quorum(best)) else without_quorum + 1
             if best is None and without_quorum >= _LOOKS_WITHOUT_DATA:
@@ -117,7 +117,8 @@ def _is_survivor(machine: Machine) -> bool:
     return machine.server is not None and machine.server.member_id in machine.server.cluster.members
 
 
-def _log_position(machine: Machine) -> tuple[int, int, int]:
+def log_position(machine: Machine) -> tuple[int, int, int]:
+    """Return what makes one Raft log more complete than another."""
     log = machine.member()[0].node.raft.log
     return log.term(log.last_index()), log.last_index(), log.committed
 

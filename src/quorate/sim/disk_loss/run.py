@@ -10,13 +10,12 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.server.shared.entry import PUT
-from quorate.server.shared.state import OTHER_HISTORY
 from quorate.sim.disk_loss.archive import back_up
 from quorate.sim.disk_loss.files import value_of
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.repair import Repair, is_whole
-from quorate.sim.disk_loss.site import Site
+from quorate.sim.disk_loss.site import Backup, Site
 from quorate.sim.environment import Violation
 from quorate.sim.run import describe
 
@@ -24,14 +23,13 @@ _SUPERVISE_NS: Final = 200 * MILLISECOND
 _WRITE_GAP_NS: Final = 2 * SECOND
 _MOMENT_NS: Final = 8 * SECOND  # the longest wait for the moment of the next fault
 _OUTAGE_NS: Final = 15 * SECOND
-_MEET_NS: Final = 10 * SECOND  # without the setting: the time for members of different histories to meet
 _FINAL_WRITES: Final = 10
 
 
 class LossRun(Site):
     """One run."""
 
-    machine_type = Machine
+    machine_type: type[Machine] = Machine
 
     def __init__(self, plan: LossPlan) -> None:
         super().__init__(plan)
@@ -45,7 +43,7 @@ class LossRun(Site):
         """Run all phases. Raises Violation, or the exception that crashed a member."""
         plan = self.plan
         self.say(f"seed {plan.seed}: {plan.describe()}")
-        self.reach(f"runs {'with' if plan.auto else 'without'} --auto-membership")
+        self.reach("runs with --auto-membership")
         for machine in self.machines:
             machine.down_until_ns = self.clock.now_ns + self._rng.randrange(SECOND)
         self._supervise()
@@ -54,17 +52,11 @@ class LossRun(Site):
             self.wait(_OUTAGE_NS, lambda: bool(self.ledger.acknowledged))
         for fault in self._rng.choices(plan.faults, k=plan.steps) if plan.faults else ():
             self._await_moment()
-            self.say(f"fault: {fault}")
-            self.injected[fault] = self.injected.get(fault, 0) + 1
-            getattr(self, "_" + fault.replace("-", "_"))()
+            self._inject(fault)
         self._await_moment()
         self.faulty = False
         self.heal()
-        if plan.auto:
-            self._check_whole()
-        else:
-            self._sleep(_MEET_NS)
-            self._check_refusals()
+        self._check_whole()
 
     def heal(self) -> None:
         self.say("all faults end")
@@ -108,7 +100,7 @@ class LossRun(Site):
 
         def done(error: RpcError | None) -> None:
             if error is None:
-                self.ledger.acknowledged.add(key)
+                self.ledger.acknowledge(machine.volume, key)
                 self.reach("acknowledged writes")
 
         machine.loop.call(
@@ -129,7 +121,20 @@ class LossRun(Site):
     def _in_transition(self) -> list[Machine]:
         return [each for each in self.machines if each.activity() in ("bootstrapping", "joining", "restoring")]
 
+    def _back_up(self) -> Backup:
+        """Take a snapshot of the leader."""
+        leader, self.backup = self._leaders()[0], None
+        leader.loop.call(partial(back_up, self, leader.member()[0]))
+        self.wait(_OUTAGE_NS, lambda: self.backup is not None)
+        assert self.backup is not None
+        return self.backup
+
     # -- Faults
+
+    def _inject(self, fault: str) -> None:
+        self.say(f"fault: {fault}")
+        self.injected[fault] = self.injected.get(fault, 0) + 1
+        getattr(self, "_" + fault.replace("-", "_"))()
 
     def _one(self) -> Machine:
         return self._rng.choice(self.machines + 2 * self._in_transition())
@@ -234,7 +239,7 @@ class LossRun(Site):
 
     def _stale_request(self) -> None:
         """Send the leader a request to join from a disk that is no longer at the member's peer URL."""
-        for leader in self._leaders() if self.plan.auto else ():
+        for leader in self._leaders():
             self.reach("stale requests to join")
             sender, member_id = self._one(), self._rng.getrandbits(64)
             report = PeerReport(EMPTY, sender.name, [sender.url], member_id, leader.volume.cluster_id, joining=True)
@@ -242,7 +247,7 @@ class LossRun(Site):
 
     def _force_flag(self) -> None:
         """Restart members of a healthy cluster with --force-new-cluster. They keep the flag through later faults."""
-        if not self.plan.auto or len(self.machines) == 1:
+        if len(self.machines) == 1:
             return
         self.heal()
         self._check_whole()
@@ -254,8 +259,7 @@ class LossRun(Site):
     def _repair(self) -> None:
         """Heal all faults, so that the next ones hit a cluster that is whole or has just been recovered."""
         self.heal()
-        if self.plan.auto:
-            self._operator.make_whole(until_recovery=True)
+        self._operator.make_whole(until_recovery=True)
 
     # -- The final checks
 
@@ -276,14 +280,3 @@ class LossRun(Site):
 
     def _all_have(self, key: bytes) -> bool:
         return all(key in machine.volume.keys for machine in self.machines)
-
-    def _check_refusals(self) -> None:
-        """Require that no member refuses to serve while a quorum of its voters runs with the same data."""
-        running = [(machine.volume, machine.server) for machine in self.machines if machine.server is not None]
-        for volume, server in running:
-            if server.state.value == OTHER_HISTORY:
-                self.reach("members that refused another history")
-                voters = {member.id for member in server.cluster.voters()}
-                same = {other.member_id for other, _ in running if other.agrees_with(volume)}
-                if volume.keys and 2 * len(same & voters) > len(voters):
-                    raise Violation(f"the healthy member {volume.name} refuses to serve")

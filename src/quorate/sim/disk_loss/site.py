@@ -24,10 +24,11 @@ class Site(World):
     """The disks, ports, DNS and archive. `initial` is the --initial-cluster that a starting process gets."""
 
     plan: LossPlan
+    ledger_type = Ledger
 
     def __init__(self, plan: LossPlan) -> None:
         super().__init__(plan, boot)
-        self.ledger = Ledger(plan.auto, self.reach)
+        self.ledger = self.ledger_type(self.reach)
         self.reached = Counter[str]()
         self.volumes: dict[str, Volume] = {}  # the current disk of each machine
         self.ports: dict[str, Port] = {}

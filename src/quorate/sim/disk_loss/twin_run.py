@@ -5,17 +5,14 @@ serves, from a random time on or never. Unless the seed is calm, crashes, pauses
 other. Twins share their IDs but not their logs, so `Twin` replaces the checks of the ledger.
 """
 
-from contextlib import closing
-from functools import partial
 from typing import Final
 
 from quorate.auto_membership.report import COPY
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
-from quorate.ops.offline.restore import RestoreOptions, restore
+from quorate.ops.offline.restore import RestoreOptions
 from quorate.server.core import Server
 from quorate.server.history.quarantine import CopyError
 from quorate.sim.disk_loss import files
-from quorate.sim.disk_loss.archive import back_up
 from quorate.sim.disk_loss.ledger import keys_of
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
@@ -37,12 +34,7 @@ class Twin(Machine):
 
     def restore(self, backup: Backup) -> None:
         """Run `snapshot restore FILE --data-dir DIR` on the empty disk."""
-        self.disk.write("backup.db", backup.database)
-        restore(self.disk, RestoreOptions("backup.db", data_dir="d", skip_hash_check=True), self.lines)
-        for name in self.disk.list_dir("d/member/wal"):  # most of a segment is only preallocated, and slow to copy
-            with closing(self.disk.open(f"d/member/wal/{name}")) as segment:
-                segment.truncate(self.site.plan.segment_bytes)
-                segment.sync()
+        self.restore_from(backup, RestoreOptions("backup.db"))
         self.backup = backup
 
     def serves(self) -> bool:
@@ -115,15 +107,12 @@ class TwinRun(LossRun):
         """Form a cluster, take a snapshot, empty all disks, and restore the snapshot on `count` of them."""
         self._supervise()
         self._check_whole()
-        leader = self._leaders()[0]
-        leader.loop.call(partial(back_up, self, leader.member()[0]))
-        self.wait(_GAP_NS, lambda: self.backup is not None)
-        assert self.backup is not None
-        self.ledger.acknowledged = set(self.backup.keys)
+        backup = self._back_up()
+        self.ledger.acknowledged = set(backup.keys)
         self._empty(self.machines)
         self.twins = [each for each in self._rng.sample(self.machines, count) if isinstance(each, Twin)]
         for twin in self.twins:
-            twin.restore(self.backup)
+            twin.restore(backup)
 
     def _write_somewhere(self) -> None:
         """Write to the twins that serve. A twin's first write comes right after it has become ready."""

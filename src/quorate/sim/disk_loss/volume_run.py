@@ -20,7 +20,8 @@ from quorate.server.history.quarantine import DIVERGED
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import Volume, values_of
 from quorate.sim.disk_loss.machine import RAN_AS_ORIGINAL, Machine
-from quorate.sim.disk_loss.plan import TWINS, LossPlan
+from quorate.sim.disk_loss.manual.sequences import SequenceRun
+from quorate.sim.disk_loss.plan import MANUAL_FAULTS, SEQUENCES, TWINS, LossPlan
 from quorate.sim.disk_loss.repair import describe_machine, is_whole
 from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.disk_loss.twin_run import TwinRun
@@ -53,9 +54,7 @@ class VolumeRun(LossRun):
         self.calm = plan.calm
         faults = rng.choices(plan.faults, k=1 if plan.one_volume else plan.steps) if plan.faults else []
         for fault in faults:
-            self.say(f"fault: {fault}")
-            self.injected[fault] = self.injected.get(fault, 0) + 1
-            getattr(self, "_" + fault.replace("-", "_"))()
+            self._inject(fault)
             self._sleep(rng.choice((0, rng.randrange(_GAP_NS))))
         for _ in range(0 if plan.calm else plan.steps):
             self._sleep(rng.randrange(_GAP_NS))
@@ -277,4 +276,7 @@ def make_run(plan: LossPlan) -> LossRun:
     """Return the kind of run that implements a plan's faults."""
     if TWINS in plan.faults:
         return TwinRun(plan)
+    if not plan.auto and {*MANUAL_FAULTS, *SEQUENCES}.issuperset(plan.faults):
+        return SequenceRun(plan)
+    plan.auto = True
     return VolumeRun(plan) if plan.has_bad_volumes() else LossRun(plan)

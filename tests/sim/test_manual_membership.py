@@ -1,0 +1,39 @@
+"""Short runs without --auto-membership. `make sim SCENARIO=manual-membership` runs more seeds."""
+
+import pytest
+
+from quorate.sim.disk_loss.manual.sequences import SequenceRun
+from quorate.sim.disk_loss.plan import LossPlan
+
+pytestmark = pytest.mark.tier("ci")
+
+
+def finished_run(seed: int, sequence: str) -> SequenceRun:
+    plan = LossPlan(seed, 3, manual=True)
+    plan.faults = [sequence]
+    run = SequenceRun(plan)
+    run.run()
+    return run
+
+
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_random_faults_violate_no_invariant(seed: int) -> None:
+    SequenceRun(LossPlan(seed, manual=True)).run()
+
+
+@pytest.mark.parametrize(
+    ("sequence", "situation"),
+    [
+        ("lagging-peer", "members emptied beside a lagging peer"),
+        ("unapplied-add", "members emptied beside a fellow voter with an unapplied addition"),
+        ("two-voters", "emptied members that rejoined their fellow voter"),
+        ("late-founder", "histories forked by a member that counted as new"),
+        ("unstored-founder", "founders that crashed between their first heartbeat and their first entry"),
+        ("empty-majority", "empty majorities beside a survivor with IDs from a restore"),
+        ("empty-first", "sole founders with a higher revision beside a quorum"),
+        ("restore", "members added to a restored cluster with etcd's IDs beside a stale member"),
+        ("reinstall", "paused clusters that served again"),
+    ],
+)
+def test_sequence_reaches_its_situation(sequence: str, situation: str) -> None:
+    assert any(finished_run(seed, sequence).reached[situation] for seed in range(1, 30))
