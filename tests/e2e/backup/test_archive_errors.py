@@ -375,9 +375,11 @@ def test_restore_warns_if_the_agent_was_locked_out_by_authentication(kind, tmp_p
             client.auth_enable()
             until(lambda: "the agent needs the root role" in agent.log, why=lambda: agent.log)
             revision = client.put("secret", "1").header.revision
-            agent.wait(lambda history: history.head.revision == revision)
+            # Only etcd keeps sending events to a watch without a user.
+            archived = revision if kind == "upstream" else revision - 1
+            agent.wait(lambda history: (history.head.revision, history.head.auth) == (archived, "denied"))
         assert "authentication was enabled" in succeeds("backup", "verify", path)
         assert "authentication was enabled" in quorate("restore", path, "--output", tmp_path / "out.db").stderr
         with backing_up(path, member.endpoint, "--user=root:x") as agent:
-            agent.wait(lambda history: history.snapshots[-1].reason == "auth")
+            agent.wait(lambda history: history.snapshots[-1].reason == "auth" and history.head.revision == revision)
     assert restore(open_archive(path), tmp_path / "out.db").warnings == []

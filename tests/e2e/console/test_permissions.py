@@ -244,10 +244,15 @@ def test_live_feed_is_denied_after_read_permission_is_revoked(endpoint: str) -> 
             await root.put("/team/blue/app", "1")
             last = await changes(first)
             assert last["feed"] == first["feed"]
+            # A member of Quorate sends no later event, but the feed may have buffered one.
+            revision = (await root.put("/team/blue/app", "2")).header.revision
+            _, feed = await feeds.get(session.client, last["feed"], b"/team/blue/", last["after"])
+            async with asyncio.timeout(30):
+                while feed.revision < revision:
+                    await asyncio.sleep(0.01)
             await root.role_revoke("some", "/team/blue/", prefix=True)
-            await root.put("/team/blue/app", "2")
             with pytest.raises(PermissionDeniedError):
-                await changes(last)
+                await poll(last)
             assert (await poll(last))["denied"]
         feeds.close()
         await session.close()
