@@ -19,6 +19,7 @@ from quorate.peer.exchange import Dialer
 from quorate.peer.network import Network
 from quorate.raft.types import MSG_HEARTBEAT, Message
 from quorate.server.core import Server
+from quorate.server.history.fellow_file import read_fellow, write_fellow
 from quorate.server.history.guard import LEADING_ELECTIONS
 from quorate.server.history.newcomer import (
     BUSY,
@@ -58,7 +59,9 @@ class Inquiry:
         self._dialer = dialer
         self._own = own
         self._log = server.node.raft.log
-        self._newcomer = Newcomer(components.is_new, components.fellow_id)
+        self._disk = components.disk
+        self._stored_fellow = read_fellow(self._disk, server.config.snap_dir)
+        self._newcomer = Newcomer(components.is_new, components.fellow_id or self._stored_fellow)
         self._stay_out = stay_out
         self._replay_index = self._log.committed  # before that, the revision and the members are out of date
         self._survivors = Survivors(LEADING_ELECTIONS * server.config.election_ns)
@@ -70,6 +73,7 @@ class Inquiry:
 
     def start(self) -> None:
         """Begin to filter the peers' messages. Call this before any arrives."""
+        self._store_fellow()
         self._server.history.gate = self._admits
         self._network.on_stranger = self._called_by
         self._step()
@@ -99,6 +103,19 @@ class Inquiry:
     def _is_sole_founder(self) -> bool:
         return self._has_been_alone() and not self._has_pending_change()
 
+    def _store_fellow(self) -> None:
+        """Follow the begin and the end of REJOINING. That is rare, and no message may overtake it, so this blocks."""
+        if self._stored_fellow != self._newcomer.fellow_id:
+            self._stored_fellow = self._newcomer.fellow_id
+            try:
+                write_fellow(self._disk, self._server.config.snap_dir, self._stored_fellow)
+            except OSError as error:
+                self._stop(error)
+
+    def _stop(self, error: Exception) -> None:
+        self._server.raft.close()
+        self._server.loop.fatal(error)
+
     def _ask(self, urls: list[str], then: Callable[[Reports], None]) -> None:
         """Begin a round, unless the last one for `then` has not ended."""
 
@@ -121,6 +138,7 @@ class Inquiry:
                 self._heartbeats_ns[sender] = server.loop.monotonic_ns()
             return False
         if self._newcomer.admits(message, server.node.raft):
+            self._store_fellow()
             if self._newcomer.trust == Trust.TRUSTED and server.members.published and not self._has_been_alone():
                 server.history.gate = None
             return True
@@ -144,11 +162,11 @@ class Inquiry:
             if each.phase == RUNNING and each.cluster_id == own.cluster_id
         ]
         newcomer.hear(own.member_id, responses, senders)
+        self._store_fellow()
         if newcomer.trust == Trust.EMPTIED:
             advice = emptied_advice(own.as_member(), witnesses(own.member_id, responses)[0])
             server.log.warn(CALLER, "this member has run before, but has no data", advice=advice)
-            server.raft.close()
-            server.loop.fatal(EmptiedError(own.member_id))
+            self._stop(EmptiedError(own.member_id))
 
     # -- Survivors
 

@@ -26,6 +26,8 @@ _CALLER: Final = "snap/snapshotter.go"
 HISTORY_FILE: Final = "history"  # see `server.history.id_file`
 FOUNDED_FILE: Final = "founded"  # likewise
 QUARANTINE_FILE: Final = "quarantine"  # see `server.history.quarantine`
+REJOINING_FILE: Final = "rejoining"  # see `server.history.fellow_file`
+OTHER_FILES: Final = ("db", HISTORY_FILE, FOUNDED_FILE, QUARANTINE_FILE, REJOINING_FILE)
 _SNAP_SUFFIX: Final = ".snap"
 _DB_SUFFIX: Final = ".snap.db"
 _HEX_DIGITS: Final = 16
@@ -140,7 +142,7 @@ def _snap_names(disk: Disk, directory: str, log: Log) -> list[str]:
     for name in disk.list_dir(directory):
         if name.endswith(_SNAP_SUFFIX):
             names.append(name)
-        elif name not in ("db", HISTORY_FILE, FOUNDED_FILE, QUARANTINE_FILE):
+        elif name not in OTHER_FILES:
             log.warn(_CALLER, "found unexpected non-snap file; skipping", path=name)
     return names
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.cluster.test_histories import FLAGS, NEW, OLD, SHORT_LOG, empty_the_others, keys_of, refusal_of
+from tests.e2e.cluster.histories import FLAGS, NEW, OLD, SHORT_LOG, empty_the_others, keys_of, refusal_of
 from tests.support.cluster import cluster
 from tests.support.waiting import until
 

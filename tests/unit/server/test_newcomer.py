@@ -54,9 +54,10 @@ def test_only_the_sender_of_a_refused_message_confirms_a_running_member():
     assert newcomer.trust == Trust.TRUSTED
 
 
-def raft(last_term=1, first_index=1, term=2, vote=0, lead=0):
+def raft(last_term=1, first_index=1, term=2, vote=0):
     log = SimpleNamespace(first_index=lambda: first_index, last_index=lambda: 3, last_term=lambda: last_term)
-    return SimpleNamespace(log=log, term=term, vote=vote, lead=lead)
+    log.applied, log.term = 3, lambda _: last_term
+    return SimpleNamespace(log=log, term=term, vote=vote)
 
 
 def message(kind, sender=A, term=2, log_term=1):
@@ -83,11 +84,11 @@ def test_doubted_member_takes_part_only_in_a_first_election(sent, state, is_admi
 
 
 def test_rejoining_member_votes_only_with_the_other_voter_until_it_has_caught_up():
-    newcomer, behind = Newcomer(fellow_id=A), raft(last_term=2, term=5, lead=A)
+    newcomer, behind = Newcomer(fellow_id=A), raft(last_term=2, term=5)
     assert newcomer.admits(message(MSG_VOTE, A, log_term=4), behind)
     assert not newcomer.admits(message(MSG_VOTE, C, log_term=4), behind)
     assert not newcomer.admits(message(MSG_VOTE_RESP, C), behind)
-    assert newcomer.admits(message(MSG_VOTE, C, log_term=5), raft(last_term=5, term=5, lead=A))
+    assert newcomer.admits(message(MSG_VOTE, C, log_term=5), raft(last_term=5, term=5))
 
 
 def test_rejoining_member_ignores_a_heartbeat_for_its_lost_disk():

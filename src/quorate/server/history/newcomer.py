@@ -13,7 +13,7 @@ member with a blank log has lost data. `boot.join` asks the peers before the sta
                   anything else                                                   EMPTIED
                 no peer lists it as started, and a peer with data has answered    TRUSTED
                 it has elected a leader whose log was blank too, or leads itself  TRUSTED
-    REJOINING   it has an entry of the current term                               TRUSTED
+    REJOINING   it has applied an entry of the current term                       TRUSTED
 
 A DOUBTED member takes part only in a cluster's first election. An EMPTIED one exits. The other of two voters has every
 committed entry, unless a membership change has given its log another quorum. A REJOINING member exchanges votes only
@@ -73,7 +73,7 @@ class Newcomer:
 
     def __init__(self, is_trusted: bool = False, fellow_id: int = 0) -> None:
         self.trust = Trust.REJOINING if fellow_id else Trust.TRUSTED if is_trusted else Trust.DOUBTED
-        self.fellow_id = fellow_id  # the other voter, if it has rejoined
+        self.fellow_id = fellow_id  # the other voter, while it is REJOINING; a restart must not forget it
 
     def hear(self, member_id: int, responses: list[RunningCluster], senders: Collection[str] = ()) -> None:
         """Take one round of responses from the peers of its cluster.
@@ -104,9 +104,9 @@ class Newcomer:
         elif self.trust == Trust.REJOINING:
             if kind == MSG_HEARTBEAT and message.commit > log.last_index():
                 return False  # it was sent to the lost disk, and has waited for this process to accept connections
-            if not raft.lead or log.last_term() != raft.term:
+            if raft.term <= BOOTSTRAP_TERM or log.term(log.applied) != raft.term:
                 return not is_election or message.frm == self.fellow_id
-            self.trust = Trust.TRUSTED
+            self.trust, self.fellow_id = Trust.TRUSTED, 0
         return self.trust == Trust.TRUSTED
 
 

@@ -50,7 +50,6 @@ from quorate.storage.wal_record import (
 
 _SCRATCH: Final = "recover.tmp"
 _SNAP_SUFFIXES: Final = (".snap", ".snap.db")
-_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, snapfile.FOUNDED_FILE, snapfile.QUARANTINE_FILE)
 
 
 @dataclass(frozen=True)
@@ -157,7 +156,7 @@ def _scratch_copy(disk: Disk, survivor: Survivor, options: Options) -> Iterator[
 def _files(disk: Disk, paths: Paths) -> tuple[list[str], list[str]]:
     """Return the names of the files that a member needs, in `snap` and in the WAL directory."""
     snap, wal = (disk.list_dir(each) if disk.exists(each) else [] for each in (paths.snap, paths.wal))
-    needed = [name for name in snap if name in _SNAP_NAMES or name.endswith(_SNAP_SUFFIXES)]
+    needed = [name for name in snap if name in snapfile.OTHER_FILES or name.endswith(_SNAP_SUFFIXES)]
     return needed, list(filter(parse_wal_name, wal))
 
 
