@@ -100,7 +100,7 @@ class Observer:
         """Poll once."""
         try:
             await self._poll()
-        except PermissionDeniedError:  # the watch goes on, because its permission was checked when it began
+        except PermissionDeniedError:  # upstream etcd checks a watch's permission only when it begins
             self._set_auth(DENIED, self._writer.revision)
             self._writer.head.auth = DENIED  # a snapshot must follow even if nothing turns out to have changed
             raise
