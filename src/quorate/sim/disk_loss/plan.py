@@ -52,7 +52,8 @@ class LossPlan(Plan):
     """
 
     kubeadm: bool = False  # the first member lists only itself, and the others are added
-    becomes_existing: bool = False  # the operator sets --initial-cluster-state=existing once the cluster has formed
+    becomes_existing: bool = False  # once the cluster has formed, all members get its list and `existing`
+    short_appends: bool = False  # a member catches up in many steps, as it does with megabytes of entries
 
     def __init__(self, seed: int, members: int = 0, manual: bool = False) -> None:
         """With `manual`, every seed runs without --auto-membership."""
@@ -88,6 +89,7 @@ class LossPlan(Plan):
             self.faults.insert(0, rng.choice(["lagging-peer", *SEQUENCES]))
         self.kubeadm, self.becomes_existing = rng.random() < 0.35, rng.random() < 0.4
         self.strict_reconfig = rng.random() < 0.4  # each addition then waits for 5 s
+        self.short_appends = rng.random() < 0.5
 
     def has_bad_volumes(self) -> bool:
         return any(fault in VOLUME_FAULTS for fault in self.faults)
@@ -101,7 +103,7 @@ class LossPlan(Plan):
         if self.has_bad_volumes():
             archive = f", {'one bad volume' if self.one_volume else 'bad volumes'}{', calm' if self.calm else ''}"
         if not self.auto:
-            archive = ", kubeadm" if self.kubeadm else ", existing" if self.becomes_existing else ", new"
+            archive = (", kubeadm" if self.kubeadm else "") + (", then existing" if self.becomes_existing else "")
         return (
             f"{self.members} members {'with' if self.auto else 'without'} --auto-membership{archive}, "
             f"{self.steps} faults of {','.join(self.faults)}, snapshot {self.snapshot_count}/{self.catchup_entries}"

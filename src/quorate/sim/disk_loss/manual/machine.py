@@ -20,6 +20,7 @@ from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
 
 _BACKOFF_NS: Final = 2 * SECOND  # added to the delay of a restart after a refusal
+_APPEND_BYTES: Final = 200
 
 
 class _Transport(Network):
@@ -128,6 +129,12 @@ class ManualMachine(Machine):
     def come_back(self) -> None:
         self.gone = False
         self.start()
+
+    def _begin(self) -> None:
+        if self.site.plan.short_appends:
+            self.loop.thresholds.raft_message_bytes = _APPEND_BYTES
+            self.loop.thresholds.raft_inflight_messages = 2
+        super()._begin()
 
     def network(self, dialer: Dialer, identity: Identity) -> Network:
         return _Transport(self, dialer, identity)

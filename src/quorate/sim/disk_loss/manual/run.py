@@ -86,8 +86,8 @@ class ManualRun(LossRun):
 
     def _form(self) -> None:
         self._check_whole()
-        for machine in self.hosts if self.plan.becomes_existing and not self.plan.kubeadm else ():
-            machine.new_cluster = len(self.hosts) == 1
+        for machine in self.hosts if self.plan.becomes_existing and len(self.hosts) > 1 else ():
+            machine.configure(self.hosts, new_cluster=False)
         self._burst(self._rng.choice((0, 5, 40)))
 
     def heal(self) -> None:

@@ -4,10 +4,9 @@ Each has random variations, and counts its situation once it has reached it. The
 """
 
 import random
-from functools import partial
 from typing import Final
 
-from quorate.base.units import MILLISECOND, SECOND
+from quorate.base.units import SECOND
 from quorate.membership.member import format_initial_cluster
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.sim.disk_loss.archive import BUMP
@@ -31,7 +30,7 @@ class SequenceRun(ManualRun):
                 plan.members = random.Random(f"{plan.seed}/size").choice(SEQUENCES[sequence])
             plan.steps //= 3
             plan.kubeadm = sequence == "empty-first" or (plan.kubeadm and sequence not in _STATIC)
-            plan.becomes_existing &= sequence != "empty-majority"
+            plan.becomes_existing &= sequence not in ("empty-majority", "empty-first")
             plan.strict_reconfig &= sequence != "restore"  # it adds a member while another one is missing
         super().__init__(plan)
 
@@ -164,10 +163,9 @@ class SequenceRun(ManualRun):
         self._burst(self._rng.choice((1, _MANY_WRITES)))
         self._empty([emptied])
         self.reach(f"members emptied beside their only fellow voter{' and a removed one' if removed else ''}")
-        if self._rng.random() < 0.7 and self._step_until(emptied.has_entries):
-            self._rng.choice((emptied.crash, partial(emptied.crash_soon, self._rng.randrange(1, 6))))()
-            self._sleep(self._rng.randrange(50 * MILLISECOND))
+        if self._rng.random() < 0.7 and self._step_until(lambda: emptied.volume.has_acknowledged):
             self._take_away([fellow])
+            self._rng.choice((emptied.crash, emptied.kill, lambda: None))()
         self._bring_back(removed)
         self._sleep(_ELECTION_NS)
 
