@@ -15,6 +15,7 @@ from tests.mutation.comparison import COMPARISON
 from tests.mutation.console import CONSOLE
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.doctor import DOCTOR, PROBE, REPAIR
+from tests.mutation.emptied import EMPTIED
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
 from tests.mutation.growth import GROWTH
@@ -661,6 +662,7 @@ FAULTS: Final = (
     *CLUSTER,
     *DISK,
     *DISK_LOSS,
+    *EMPTIED,
     *VOLUMES,
     *OLD_DATA,
     *COMPARISON,

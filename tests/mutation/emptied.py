@@ -1,0 +1,123 @@
+"""Mutations of the rules for emptied members and empty clusters, which hold without automatic membership."""
+
+from typing import Final
+
+from tests.mutation.fault import Edit, Fault, Seeds, one_edit
+
+_NEWCOMER: Final = "server/history/newcomer.py"
+_SURVIVORS: Final = "auto_membership/survivors.py"
+_INQUIRY: Final = "auto_membership/inquiry.py"
+_JOIN: Final = "server/boot/join.py"
+
+
+def _seeds(found: int, faults: str) -> Seeds:
+    return Seeds(found, f"--scenario manual-membership --faults {faults}")
+
+
+EMPTIED: Final = (
+    Fault(
+        "emptied-member-votes",
+        "An emptied member ignores the peers that have seen it start, and elects a lagging one.",
+        _seeds(1, "lagging-peer"),
+        (
+            Edit(_NEWCOMER, "if member_id in started_ids(each.members)]", "if False]"),
+            Edit(_JOIN, "if started_id := _started_id(same, own):", "if started_id := 0:"),
+        ),
+    ),
+    one_edit(
+        "silence-means-new",
+        "An emptied member that starts before its peers takes part in any election.",
+        _seeds(1, "lagging-peer"),
+        _NEWCOMER,
+        "if not elected and is_blank(log):",
+        "if False:",
+    ),
+    one_edit(
+        "fellow-with-pending-change",
+        "An emptied member rejoins a fellow voter whose log has an unapplied addition.",
+        _seeds(1, "unapplied-add"),
+        _INQUIRY,
+        "elif not self._has_pending_change() and ",
+        "elif ",
+    ),
+    one_edit(
+        "fellow-never-rejoined",
+        "The emptied one of two voters stays out, although the other has every write.",
+        _seeds(1, "two-voters"),
+        _NEWCOMER,
+        "if fellow.log == SETTLED:",
+        "if False:",
+    ),
+    one_edit(
+        "published-without-entries",
+        "A founder publishes before it has an entry, so that a crash makes it look emptied.",
+        _seeds(1, "unstored-founder"),
+        "server/core.py",
+        "if self.applier.applied_term > BOOTSTRAP_TERM or self._had_data:",
+        "if True:",
+    ),
+    one_edit(
+        "late-founder-writes-entries",
+        "A late founder writes the initial entries, and so gets no snapshot from a restored cluster.",
+        _seeds(1, "restore --members 3"),
+        _JOIN,
+        "return initial if newcomer.trust == Trust.TRUSTED else None",
+        "return None",
+    ),
+    one_edit(
+        "empty-cluster-serves",
+        "An empty cluster never pauses.",
+        _seeds(1, "empty-majority --members 3"),
+        _SURVIVORS,
+        "        elif ahead:",
+        "        elif False:",
+    ),
+    one_edit(
+        "survivor-by-cluster-id",
+        "An empty cluster overlooks a survivor whose cluster ID a restore has changed.",
+        _seeds(1, "empty-majority --members 3"),
+        _SURVIVORS,
+        "report.cluster_id != own.cluster_id or differ(",
+        "report.cluster_id == own.cluster_id and differ(",
+    ),
+    one_edit(
+        "pause-beside-less-data",
+        "A cluster pauses beside a survivor with a lower revision.",
+        _seeds(1, "empty-first"),
+        _SURVIVORS,
+        "if each.report.revision > own.revision or not each.report.revision]",
+        "if True]",
+    ),
+    one_edit(
+        "pause-never-ends",
+        "A paused cluster does not serve again when the survivor has stopped.",
+        _seeds(1, "reinstall"),
+        _SURVIVORS,
+        "elif now_ns >= self._paused_until_ns:",
+        "elif False:",
+    ),
+    one_edit(
+        "founder-yields-to-revision",
+        "A sole founder that has overtaken the old revision serves beside the old leader.",
+        _seeds(1, "empty-first"),
+        _SURVIVORS,
+        "if is_sole and each.has_leader and ",
+        "if is_sole and each.has_leader and each.report.revision > own.revision and ",
+    ),
+    one_edit(
+        "founder-yields-to-minority",
+        "A sole founder stays out for good beside old members that have no leader.",
+        _seeds(1, "empty-first"),
+        _SURVIVORS,
+        "if is_sole and each.has_leader and ",
+        "if is_sole and ",
+    ),
+    one_edit(
+        "restored-cluster-pauses",
+        "The members of a restored cluster take it for one that was founded empty.",
+        _seeds(1, "restore --members 3"),
+        "server/history/guard.py",
+        'self.id != "" and self.id == self._founded_id',
+        "True",
+    ),
+)
