@@ -55,6 +55,8 @@ class ManualMachine(Machine):
     def _new_volume(self) -> None:
         super()._new_volume()
         self.refused = False  # its latest process has ended with an error
+        self.lacked_entries = False  # because the leader took it for the lost disk
+        self.has_served = False
 
     # -- Flags
 
@@ -140,7 +142,7 @@ class ManualMachine(Machine):
         return _Transport(self, dialer, identity)
 
     def booted(self, server: Server) -> None:
-        volume, self.refused = self.volume, False
+        volume, self.refused, self.lacked_entries = self.volume, False, False
         if not volume.has_data:
             volume.founds_alone = self.new_cluster and len(self._listed) == 1
         super().booted(server)
@@ -150,6 +152,7 @@ class ManualMachine(Machine):
         if self.server is not None:
             self.ledger.look(self.volume, self.server)
             self.on_event()
+            self.has_served |= self.ready_start == self.starts
             if self.volume.lacks_snapshot:
                 self.site.clock.later(0, self._discard_incomplete_data)
 
@@ -179,6 +182,7 @@ class ManualMachine(Machine):
         elif isinstance(error, LostEntriesError) and volume.earlier:
             # As in etcd, the leader still counts the entries that the lost disk had acknowledged under this ID.
             self.site.reach("exits of emptied members that got a heartbeat")
+            self.lacked_entries = True
             self._exit()
         else:
             super()._stopped(error)

@@ -129,6 +129,8 @@ class Operator:
         machine, ids = self._at(member), (informant.volume.cluster_id, member.id)
         volume = machine.volume
         has_ids = (volume.cluster_id, volume.member_id) == ids
+        if machine.lacked_entries and has_ids:
+            return True
         if volume.history is self.wanted and has_ids:
             return machine.left or (machine.refused and bool(volume.earlier))
         if not member.name and not self._ledger.disks_of(*ids):
@@ -188,6 +190,8 @@ class Operator:
         return True
 
     def _has_quorum(self, best: ManualMachine) -> bool:
+        if best.volume.may_rejoin and not best.has_served:
+            return False  # its fellow voter was lost before it had caught up
         voters = best.voters()
         usable = [member for member in voters if self._can_vote(best, member)]
         return 2 * len(usable) > len(voters) and best in map(self._at, voters)
