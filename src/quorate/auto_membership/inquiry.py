@@ -7,6 +7,7 @@ empty. A member that has data, in a cluster whose voters have all started, sends
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.auto_membership.calls import Contacts, ask_all
@@ -29,6 +30,7 @@ from quorate.server.history.newcomer import (
     RunningCluster,
     Trust,
     emptied_advice,
+    has_founders,
     is_blank,
     witnesses,
 )
@@ -62,6 +64,7 @@ class Inquiry:
         self._disk = components.disk
         self._stored_fellow = read_fellow(self._disk, server.config.snap_dir)
         self._newcomer = Newcomer(components.is_new, components.fellow_id or self._stored_fellow)
+        server.node.raft.may_campaign = partial(self._newcomer.may_campaign, server.node.raft, server.cluster)
         self._stay_out = stay_out
         self._replay_index = self._log.committed  # before that, the revision and the members are out of date
         self._survivors = Survivors(LEADING_ELECTIONS * server.config.election_ns)
@@ -85,9 +88,14 @@ class Inquiry:
             log = BUSY
         elif not self._has_pending_change() and self._newcomer.trust != Trust.REJOINING:
             log = SETTLED
-        members, revision, has_leader = server.cluster.member_list(), server.store.current_rev, server.raft.leader != 0
         return replace(
-            report, history=server.history.id, members=members, revision=revision, has_leader=has_leader, log=log
+            report,
+            history=server.history.id,
+            founded=server.history.is_founded(),
+            members=server.cluster.member_list(),
+            revision=server.store.current_rev,
+            has_leader=server.raft.leader != 0,
+            log=log,
         )
 
     def _has_pending_change(self) -> bool:
@@ -95,10 +103,10 @@ class Inquiry:
         return self._log.has_conf_change(first, self._log.last_index() + 1)
 
     def _has_been_alone(self) -> bool:
-        """Return whether this member is the only voter of a cluster that was founded empty, and has lost no member."""
+        """Return whether this member has founded an empty cluster alone, is its only voter, and has lost no member."""
         server = self._server
         is_sole = server.history.is_founded() and [each.id for each in server.cluster.voters()] == [server.member_id]
-        return is_sole and not server.cluster.removed
+        return is_sole and has_founders(server.cluster) and not server.cluster.removed and not self._newcomer.fellow_id
 
     def _is_sole_founder(self) -> bool:
         return self._has_been_alone() and not self._has_pending_change()
@@ -185,8 +193,10 @@ class Inquiry:
 
     def _look(self) -> None:
         server, urls = self._server, []
-        if server.history.id and server.history.is_founded() and server.applier.applied_index >= self._replay_index:
+        if server.history.id and server.applier.applied_index >= self._replay_index:
             urls = self._strangers.urls() if self._has_been_alone() else unstarted_urls(server.cluster.member_list())
+        if urls and not server.history.is_founded():  # a member that began with a snapshot learns that from its peers
+            urls += self._urls_of(list(server.cluster.members))
         if urls or self._survivors.verdict != Verdict.SERVE:
             self._ask(urls, self._judge_cluster)
 
@@ -195,6 +205,8 @@ class Inquiry:
         oldest_ns, was_paused = now_ns - server.config.election_ns, survivors.verdict == Verdict.PAUSE
         self._heartbeats_ns = {each: at_ns for each, at_ns in self._heartbeats_ns.items() if at_ns > oldest_ns}
         leaders = self._urls_of(list(self._heartbeats_ns))
+        if any(each.founded and each.history == server.history.id for each in reports.values()):
+            server.history.note_founded(server.history.id)
         survivors.hear(now_ns, self.describe(self._own), self._has_been_alone(), reports, leaders)
         if survivors.verdict == Verdict.STAY_OUT:
             self._stay_out(survivors.reason)

@@ -65,6 +65,9 @@ class PeerReport:
     ready: bool = False
     """Only a leader of the release a8f09e4a reads this, to promote a learner."""
 
+    founded: bool = False
+    """Whether it knows that its history began empty."""
+
     has_leader: bool = False
     revision: int = 0
     """0 stands for upstream etcd, and for the releases up to 0.6.0."""

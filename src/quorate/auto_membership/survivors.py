@@ -52,7 +52,7 @@ class Survivor:
 
 
 class Survivors:
-    """The state of one member of a cluster that was founded empty. Other classes only read the attributes."""
+    """One member's state. Other classes only read the attributes."""
 
     def __init__(self, leading_ns: int) -> None:
         """`leading_ns` is how long survivors must have had a leader."""
@@ -66,7 +66,7 @@ class Survivors:
         """Take one round of responses. `leaders` are the URLs of those that have just sent a heartbeat."""
         if self.verdict == Verdict.STAY_OUT:
             return
-        urls = reports if is_sole else unstarted_urls(own.members)
+        urls = [] if not own.founded else reports if is_sole else unstarted_urls(own.members)
         found = [each for url in urls if url in reports and (each := _survivor(own, url, reports[url], url in leaders))]
         led = [each for each in found if is_sole and each.has_leader and any(entry.name for entry in each.entries)]
         self._led_since_ns = None if not led else now_ns if self._led_since_ns is None else self._led_since_ns

@@ -143,6 +143,7 @@ class Raft:
         self.vote: int = NONE
         self.lead: int = NONE
         self.is_learner: bool = False
+        self.may_campaign: Callable[[], bool] | None = None  # lets the application forbid a campaign
         self.removed: bool = False
         """This member was removed from the configuration. That is permanent, because etcd never reuses an ID."""
         self.msgs: list[Message] = []

@@ -28,6 +28,8 @@ def start_election(raft: Raft, kind: int) -> None:
         if raft.logger.level <= DEBUG:
             raft.logger.debug(f"{raft.id:x} ignoring MsgHup because already leader")
         return
+    if raft.may_campaign is not None and not raft.may_campaign():
+        return
     if not raft.promotable():
         raft.warn(f"{raft.id:x} is unpromotable and can not campaign")
         return

@@ -23,6 +23,7 @@ def members(started, unstarted="", first_id=1):
 
 
 MAJORITY = PeerReport(RUNNING, "a", ["http://a:2380"], 1, 7, history="new", members=members("ab", "c"), revision=10)
+MAJORITY.founded = True
 SOLE = replace(MAJORITY, members=members("a"))
 OLD = PeerReport(RUNNING, "c", [AT_C], 3, 7, history="old", members=members("abc"), revision=11)
 LED = replace(OLD, has_leader=True, revision=2)
@@ -54,6 +55,10 @@ def verdicts(own, *rounds, leaders=()):
 )
 def test_only_a_voter_of_another_history_with_more_data_pauses_a_cluster(own, report, verdict):
     assert verdicts(own, report) == [verdict]
+
+
+def test_restored_cluster_never_pauses():
+    assert verdicts(replace(MAJORITY, founded=False), OLD) == [Verdict.SERVE]
 
 
 def test_majority_ignores_the_url_of_a_member_that_has_started():

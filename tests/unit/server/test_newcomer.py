@@ -4,7 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.membership.member import Member
+from quorate.interfaces import NullLog
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import Member, compute_cluster_id
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE, MSG_SNAP, MSG_VOTE, MSG_VOTE_RESP, Message
 from quorate.server.history.newcomer import BUSY, SETTLED, Newcomer, RunningCluster, Trust, emptied_advice
 
@@ -95,6 +97,22 @@ def test_rejoining_member_ignores_a_heartbeat_for_its_lost_disk():
     newcomer = Newcomer(fellow_id=A)
     assert not newcomer.admits(Message(MSG_HEARTBEAT, B, A, 2, commit=4), raft())
     assert newcomer.admits(Message(MSG_HEARTBEAT, B, A, 2, commit=3), raft())
+
+
+@pytest.mark.parametrize(
+    ("newcomer", "voters", "last_term", "expected"),
+    [
+        (Newcomer(), [A, B], 1, True),
+        (Newcomer(is_trusted=True), [B], 1, False),
+        (Newcomer(is_trusted=True), [B], 2, True),
+        (Newcomer(fellow_id=A), [B], 2, False),
+    ],
+)
+def test_member_does_not_campaign_on_an_early_part_of_the_log(newcomer, voters, last_term, expected):
+    cluster = Cluster(NullLog())
+    cluster.set_id(B, compute_cluster_id([A, B]))
+    cluster.members = {each: member(each) for each in voters}
+    assert newcomer.may_campaign(raft(last_term), cluster) == expected
 
 
 def test_advice_for_one_of_two_voters_does_not_wait_for_a_quorum():

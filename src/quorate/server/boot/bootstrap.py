@@ -76,6 +76,7 @@ from quorate.server.boot.stuck_index import refuse_stuck_index
 from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
+from quorate.server.history.fellow_file import write_fellow
 from quorate.server.history.newcomer import Newcomer, Trust
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
@@ -551,6 +552,7 @@ class Bootstrap:
         contents.hard_state = HardState(state.term, state.vote, commit + len(added))
         self.wal.save(contents.hard_state, added)  # with the commit index, because the next start may ignore the flag
         self.wal.sync()
+        write_fellow(self.disk, config.snap_dir, 0)  # a rejoining member would not campaign
         if is_copy:
             quarantine.write("", "")  # not earlier, or a failed start would let it act as the original again
         fields: dict[str, object] = {

@@ -22,6 +22,6 @@ def write_fellow(disk: Disk, snap_dir: str, member_id: int) -> None:
     path = f"{snap_dir}/{REJOINING_FILE}"
     if member_id:
         replace_file(disk, path, f"{snap_dir}/tmp-{REJOINING_FILE}", f"{hex_id(member_id)}\n".encode())
-    else:
+    elif disk.exists(path):
         disk.remove(path)
     disk.sync_dir(snap_dir)

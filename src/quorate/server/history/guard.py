@@ -80,10 +80,15 @@ class HistoryGuard:
             self._searched += 1
             found = id_of(log.slice(self._searched, self._searched + 1, NO_LIMIT)[0])
         self.searching = not found
-        if found and self._has_whole_log and found != self._founded_id:
-            self._founded_id = found
-            self._components.loop.work(partial(self._founded_file.write, found), partial(self._written, []))
+        if self._has_whole_log:
+            self.note_founded(found)
         self._set_id(found)
+
+    def note_founded(self, history: str) -> None:
+        """Record that the history with this ID began empty."""
+        if history and history != self._founded_id:
+            self._founded_id = history
+            self._components.loop.work(partial(self._founded_file.write, history), partial(self._written, []))
 
     def is_founded(self) -> bool:
         """Return whether this member knows that its history began empty, and not with a restore."""

@@ -3,7 +3,7 @@
 It is beside the database, so that a restore which replaces only `snap` and `wal` removes it. Upstream etcd ignores it.
 If it is missing, corrupt or another member's, the history ID is unknown.
 
-`member/snap/founded` has the same format. It names the history if this member has seen that it began empty.
+`member/snap/founded` has the same format. It names the history if this member knows that it began empty.
 """
 
 import zlib

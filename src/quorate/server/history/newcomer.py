@@ -17,7 +17,8 @@ member with a blank log has lost data. `boot.join` asks the peers before the sta
 
 A DOUBTED member takes part only in a cluster's first election. An EMPTIED one exits. The other of two voters has every
 committed entry, unless a membership change has given its log another quorum. A REJOINING member exchanges votes only
-with that voter, because a member that was removed earlier may still campaign.
+with that voter, because a member that was removed earlier may still campaign. It does not campaign itself,
+because a part of the log may list it as the only voter.
 """
 
 from collections.abc import Collection
@@ -27,7 +28,8 @@ from typing import Final
 
 from quorate.base.shell import shell_word
 from quorate.base.start_error import StartError
-from quorate.membership.member import Member, hex_id
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import Member, compute_cluster_id, hex_id
 from quorate.raft.core import Raft
 from quorate.raft.log import Log
 from quorate.raft.types import MSG_HEARTBEAT, MSG_PRE_VOTE, MSG_PRE_VOTE_RESP, MSG_VOTE, MSG_VOTE_RESP, Message
@@ -108,6 +110,17 @@ class Newcomer:
                 return not is_election or message.frm == self.fellow_id
             self.trust, self.fellow_id = Trust.TRUSTED, 0
         return self.trust == Trust.TRUSTED
+
+    def may_campaign(self, raft: Raft, cluster: Cluster) -> bool:
+        """Return whether Raft's configuration is more than an early part of the leader's log."""
+        return self.trust != Trust.REJOINING and (
+            not is_blank(raft.log) or has_founders(cluster) or bool(cluster.removed)
+        )
+
+
+def has_founders(cluster: Cluster) -> bool:
+    """Return whether a cluster's voters are exactly its first ones, from which its ID was derived."""
+    return compute_cluster_id([voter.id for voter in cluster.voters()]) == cluster.cluster_id
 
 
 def is_blank(log: Log) -> bool:
