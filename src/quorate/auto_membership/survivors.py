@@ -14,7 +14,7 @@ IDs say nothing about that, because a restore changes them.
 
 A pause changes nothing, and ends by itself. Only STAY_OUT is recorded. A member that has just lost its quorum still
 names its leader, so a leader counts after several election timeouts. Upstream etcd reports neither a history nor a
-revision: it is a survivor only while it sends heartbeats to a sole founder, which then pauses.
+revision: it is a survivor only while it sends heartbeats to a sole founder, and then counts as ahead and led.
 """
 
 from collections.abc import Collection

@@ -38,6 +38,7 @@ from quorate.server.read.reads import Reads
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE, RequestIds
 from quorate.server.shared.lease_lists import LeaseView, ListJob, key_fields, status_fields
+from quorate.server.shared.state import PAUSED
 from quorate.wire.rpc import ServerCall
 
 SCAN_NS: Final = 500 * MILLISECOND
@@ -87,6 +88,7 @@ class Leasing:
         self._revoked = RevokedLeases()
         self._in_revoke = False
         self._ticks = 0
+        self._is_paused = False  # at the last tick
         self._scan_ticks = max(1, SCAN_NS // components.config.tick_ns)
         self._held: list[_Renewal] = []  # renewals that wait for the lessor's promotion, or for a quorum
         self._verifying: dict[_Renewal, None] = {}  # renewals that wait for a read index, or for an entry
@@ -184,7 +186,12 @@ class Leasing:
         if self._lessor.is_primary():
             self._extension_ns = self._least_extension_ns()
         self._release_held()
-        if self._ticks % self._scan_ticks == 0 and self._lessor.is_primary():
+        was_paused, self._is_paused = self._is_paused, self._state.value == PAUSED
+        if self._is_paused or not self._lessor.is_primary():
+            return
+        if was_paused:  # no client could renew, as during an election
+            self.term_begun()
+        if self._ticks % self._scan_ticks == 0:
             self._scan()
 
     def _scan(self) -> None:
