@@ -28,6 +28,7 @@ from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.pipe import ClientPipe
 from quorate.server.boot.join import join
+from quorate.server.history.newcomer import Newcomer
 from tests.support.certificates import Authority
 from tests.support.tls_members import embedded
 from tests.unit.storage.log_lines import Lines
@@ -126,7 +127,7 @@ def test_joining_member_logs_why_peer_is_unreachable(monkeypatch: pytest.MonkeyP
     initial = Cluster(log, 1)
     initial.members = {1: Member(1, [url], "m1"), 2: Member(2, ["http://127.0.0.1:2"], "m2")}
     with pytest.raises(StartError):
-        join(initial, 2, RemotePeers(log, lambda: PLAIN), log)
+        join(initial, 2, RemotePeers(log, lambda: PLAIN), log, Newcomer())
     fields = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
     assert log.lines == [("failed to get cluster response", fields)]
 

@@ -41,7 +41,6 @@ NEW_LIMIT_NS: Final = 1 * SECOND
 EXISTING_LIMIT_NS: Final = 10 * SECOND
 RETRY_NS: Final = 1 * SECOND
 RETRIES_PER_WARNING: Final = 30
-BUSY_RETRIES: Final = 15  # a leader without quorum steps down within two election timeouts
 RESOLVE_LIMIT_NS: Final = 30 * SECOND
 REPORT_PATH: Final = "/auto-membership"  # see `auto_membership.report`
 
@@ -215,11 +214,14 @@ def _judge(own: Member, reported: list[RunningCluster], probe: PeerProbe, log: L
     """Let `newcomer` hear the responses about `own.id`. Raises EmptiedError if the member has lost its data."""
     knowing = witnesses(own.id, reported)
     pairs = [each.peer_url for each in knowing if only_fellow(each.members, own.id)]
-    for _ in range(BUSY_RETRIES):
+    for attempt in count(1):
         answers = zip(pairs, probe.get(pairs, REPORT_PATH, EXISTING_LIMIT_NS), strict=True)
         newcomer.hear(own.id, [each for url, answer in answers if (each := _report(url, answer))] + reported)
         if not knowing or newcomer.trust != Trust.DOUBTED or not probe.pause(RETRY_NS):
             break
+        if attempt % RETRIES_PER_WARNING == 0:  # a leader without quorum steps down within two election timeouts
+            advice = "If it keeps leading, another process acts as this member; check --name and --data-dir"
+            log.warn(_CALLER, "waiting to rejoin until the other voter has stopped leading", advice=advice)
     if newcomer.trust == Trust.REJOINING:
         log.warn(_CALLER, "this member has lost its data; rejoining, because the only other voter has every write")
     elif knowing:

@@ -113,9 +113,8 @@ class Newcomer:
 
     def may_campaign(self, raft: Raft, cluster: Cluster) -> bool:
         """Return whether Raft's configuration is more than an early part of the leader's log."""
-        return self.trust != Trust.REJOINING and (
-            not is_blank(raft.log) or has_founders(cluster) or bool(cluster.removed)
-        )
+        is_complete = not is_blank(raft.log) or has_founders(cluster) or bool(cluster.removed)
+        return is_complete and self.trust != Trust.REJOINING
 
 
 def has_founders(cluster: Cluster) -> bool:
