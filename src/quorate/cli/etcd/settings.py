@@ -21,7 +21,6 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tracing import TracingSettings
 from quorate.sched.limits import MIN_TOTAL_BYTES
 from quorate.server.shared.config import ServerConfig
-lazy from quorate.tls.pem import system_bundle
 
 MAX_ELECTION_MS: Final = 50_000
 MIN_RAFT_TIMEOUT_NS: Final = 5 * SECOND
@@ -212,6 +211,8 @@ def _refuse_system_cas(side: str, info: TlsInfo, urls: list[Url]) -> None:
     """Raise SettingError if a listener would authenticate by the system's CAs. With auto TLS, it verifies nothing."""
     secure = [url.text for url in urls if url.is_secure]
     if secure and info.client_cert_auth and not info.trusted_ca_file and not info.empty:
+        from quorate.tls.pem import system_bundle
+
         prefix = "--peer-" if side == "peer" else "--"
         raise SettingError(
             f"{prefix}client-cert-auth is set without {prefix}trusted-ca-file, so {secure[0]} would accept a {side} "
