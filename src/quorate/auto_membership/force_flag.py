@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from quorate.auto_membership.state import State, StateFile
 from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.boot.repeated_force import PreviousStart
 from quorate.server.history.quarantine import COPY, Quarantine
 from quorate.server.shared.components import ServerComponents
 
@@ -15,9 +16,12 @@ from quorate.server.shared.components import ServerComponents
 class ForceFlag:
     """The flag of one start. `file` must be loaded before any method is called."""
 
-    def __init__(self, options: BootstrapOptions, file: StateFile, quarantine: Quarantine) -> None:
+    def __init__(
+        self, options: BootstrapOptions, client_urls: list[str], file: StateFile, quarantine: Quarantine
+    ) -> None:
         self.is_set = options.force_new_cluster
         self._options = options
+        self._urls = [*options.peer_urls, *client_urls]
         self._file = file
         self._quarantine = quarantine
 
@@ -26,18 +30,24 @@ class ForceFlag:
         options, state = self._options, self._file.state
         if not self.is_set or not state.force_flag_seen:
             return
-        # A copy that stays out cannot start once without the flag.
-        if self._quarantine.read()[0] != COPY or len(options.initial_cluster) != 1:
-            options.force_new_cluster, options.is_force_repeated, options.forced_id = False, True, state.forced_id
+        is_alone = len(options.initial_cluster) == 1
+        if is_alone and self._quarantine.read()[0] == COPY:
+            return  # a copy that stays out cannot start once without the flag
+        was_elsewhere = is_alone and bool(state.force_urls) and set(self._urls).isdisjoint(state.force_urls.split(","))
+        options.force_new_cluster = False
+        options.previous_force = PreviousStart(state.forced_id, state.forced_index, was_elsewhere)
 
-    def noted_in(self, state: State, member_id: int) -> State:
+    def noted_in(self, state: State, components: ServerComponents) -> State:
         """Return `state` with what the next start must know. Call this after the bootstrap."""
-        forced_id = member_id if self._options.force_new_cluster else self._file.state.forced_id
-        return replace(state, force_flag_seen=self.is_set, forced_id=forced_id)
+        old, committed = self._file.state, components.node.raft.log.committed
+        state = replace(state, force_flag_seen=self.is_set, force_urls=",".join(self._urls) if self.is_set else "")
+        if self._options.force_new_cluster:
+            return replace(state, forced_id=components.member_id, forced_index=committed)
+        return replace(state, forced_id=old.forced_id, forced_index=min(old.forced_index, committed))
 
     def started(self, components: ServerComponents) -> None:
         """Store that, before Raft runs, for a member without automatic membership. Raises OSError."""
-        state = self.noted_in(self._file.state, components.member_id)
+        state = self.noted_in(self._file.state, components)
         if self.is_set:
             self._file.save(state)
         else:

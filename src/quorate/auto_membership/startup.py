@@ -41,7 +41,7 @@ class Startup:
         self._backups = backups
         self._token = loop.random_bits(63) + 1
         self._quarantine = Quarantine(disk, config.snap_dir)
-        self._force = ForceFlag(options, self.file, self._quarantine)
+        self._force = ForceFlag(options, config.client_urls, self.file, self._quarantine)
         self.rounds = Rounds(self._setup, self._report, self._decide)
 
     def begin(self) -> None:
@@ -91,9 +91,9 @@ class Startup:
         peers = [] if components.member_id in cluster.members else self.file.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
         old = self.file.state
-        state = self._force.noted_in(State(0, cluster.cluster_id, peers), components.member_id)
+        state = self._force.noted_in(State(0, cluster.cluster_id, peers), components)
         state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
-        if old.member_id or (state.force_flag_seen and not old.force_flag_seen):
+        if old.member_id or self._options.force_new_cluster or (state.force_flag_seen and not old.force_flag_seen):
             self.file.save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
         else:
             self.file.remember(**vars(state))

@@ -36,6 +36,12 @@ class State:
     forced_id: int = 0
     """The member's ID, if it has ever obeyed --force-new-cluster."""
 
+    forced_index: int = 0
+    """The commit index after that, or a lower one with which the member has started since."""
+
+    force_urls: str = ""
+    """The peer and client URLs of the previous start, if it had --force-new-cluster."""
+
     removed: bool = False
     """The procedure "Undo a mistaken recovery" resets this with sed, so it depends on the file's exact format."""
 

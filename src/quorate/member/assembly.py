@@ -88,7 +88,7 @@ class Assembly:
             file = StateFile(self._loop, host.disk, host.log, host.config.data_dir)
             file.load(lambda: True)
             quarantine = Quarantine(host.disk, host.config.snap_dir)
-            force = ForceFlag(host.options, file, quarantine)
+            force = ForceFlag(host.options, host.config.client_urls, file, quarantine)
             force.defer_if_repeated()
             quarantine.check_copy(host.options.force_new_cluster)
             self.run(self.load(force.started))

@@ -24,6 +24,7 @@ from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.boot.repeated_force import reason_to_ignore
 from quorate.server.shared.config import ServerConfig
+from quorate.sim.disk_loss.files import image_of, install
 from tests.support.data_directories import PEER, SEGMENT
 from tests.support.fakes.loop import SECOND, member_loop
 from tests.support.node import FixtureHost, Node, log_of, new_disk
@@ -33,6 +34,7 @@ from tests.unit.server.old_data import warnings
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 B, C = 0xB, 0xC
+CLIENT = "http://127.0.0.1:2379"
 PUT = InternalRaftRequest(header=RequestHeader(ID=1), put=PutRequest(key=b"k", value=b"v")).SerializeToString()
 
 
@@ -62,11 +64,11 @@ class Machine:
         self.disk, self.auto = new_disk(), False
         self.start(flag)
 
-    def start(self, flag: bool, running: tuple[int, ...] = ()) -> list[int]:
+    def start(self, flag: bool, running: tuple[int, ...] = (), peer: str = PEER, client: str = CLIENT) -> list[int]:
         """Run the member for a while. Return the other members that it lists then."""
         self.lines, loop = Lines(), member_loop()
-        config = ServerConfig(name="m1", data_dir="d", client_urls=["http://127.0.0.1:2379"])
-        options = BootstrapOptions({"m1": [PEER]}, peer_urls=[PEER], force_new_cluster=flag)
+        config = ServerConfig(name="m1", data_dir="d", client_urls=[client])
+        options = BootstrapOptions({"m1": [peer]}, peer_urls=[peer], force_new_cluster=flag)
         host = Host(loop, self.disk, self.lines, config, options)
         host.running, host.auto_membership = running, self.auto
         assembly, stopped = Assembly(host), []
@@ -209,9 +211,41 @@ def test_forcing_keeps_uncommitted_writes_and_removes_an_uncommitted_member():
     assert Node(machine.disk).start().get(b"k") == b"v"
 
 
+@pytest.mark.parametrize(
+    ("peer", "client", "others"),
+    [
+        ("http://copy:2380", "http://copy:2379", []),
+        ("http://copy:2380", CLIENT, [B, C]),
+        (url(B), "http://b:2379", [B, C]),
+    ],
+)
+def test_flag_of_a_copy_at_a_new_address_is_not_repeated(forced, peer, client, others):
+    forced.grow(C)
+    assert forced.start(True, peer=peer, client=client) == others
+
+
+def test_flag_is_not_repeated_after_snap_and_wal_were_replaced_by_a_backup():
+    machine = Machine()
+    machine.grow(B, C)
+    backup = {path: content for path, content in image_of(machine.disk).items() if path.count("/") > 2}
+    for _ in range(2):
+        assert machine.start(True) == []
+        for name in ("snap", "wal"):
+            machine.disk.remove_tree(f"d/member/{name}")
+        install(machine.disk, backup)
+
+
+def test_forcing_drops_an_uncommitted_removal_of_the_member_and_keeps_later_writes():
+    machine = Machine()
+    machine.grow(B)
+    machine.append(change(REMOVE_NODE, machine.id), PUT)
+    assert machine.start(True) == machine.start(False) == []
+    assert Node(machine.disk).start().get(b"k") == b"v"
+
+
 def test_member_whose_wal_removes_it_names_the_command_that_keeps_its_writes():
     machine = Machine()
     machine.grow(B)
-    machine.append(PUT, change(REMOVE_NODE, machine.id))
+    machine.append(PUT, change(REMOVE_NODE, machine.id), is_committed=True)
     with pytest.raises(StartError, match=f"run: quorate recover --data-dir=d --peer-urls={PEER}$"):
         machine.start(True)

@@ -69,11 +69,11 @@ from quorate.server.boot.join import (
     join_if_added,
 )
 from quorate.server.boot.old_db import old_database_error, replay_start
-from quorate.server.boot.repeated_force import ADVICE, other_voter_answers, reason_to_ignore
+from quorate.server.boot.repeated_force import ADVICE, PreviousStart, other_voter_answers, reason_to_ignore
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.stuck_index import refuse_stuck_index
-from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries
+from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries, without_removal
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.fellow_file import write_fellow
@@ -82,6 +82,7 @@ from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.raft_log import loaded
 from quorate.server.shared.transport import Transport
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt import Db
@@ -131,11 +132,8 @@ class BootstrapOptions:
     skip_v2_check: bool = False
     """Whether to start although the newest snapshot or the WAL has keys of the v2 API. See `v2_keys`."""
 
-    is_force_repeated: bool = False
-    """Whether this start and the previous one had --force-new-cluster. `repeated_force` then decides."""
-
-    forced_id: int = 0
-    """The member that has been forced in this data directory before, or 0."""
+    previous_force: PreviousStart | None = None
+    """Set if this start and the previous one had --force-new-cluster. `repeated_force` then decides."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
@@ -375,8 +373,8 @@ class Bootstrap:
         cluster.load(self.backend)
         term = self._meta_number(TERM)
         correct_membership(cluster, self.backend, index, term, snapshot or Snapshot(), contents.entries, self.log)
-        if self.options.is_force_repeated:
-            self.options.force_new_cluster = self._obeys_repeated_force(contents, start.index, index, cluster)
+        if (previous := self.options.previous_force) is not None:
+            self.options.force_new_cluster = self._obeys_repeated_force(previous, contents, start.index, index, cluster)
         if self.options.force_new_cluster:
             self._force_new_cluster(contents, index, cluster)
         else:
@@ -508,12 +506,19 @@ class Bootstrap:
             _CALLER, "padded the WAL with empty entries up to the database index", path=path, entries=len(added)
         )
 
-    def _obeys_repeated_force(self, contents: WalContents, start: int, index: int, cluster: Cluster) -> bool:
+    def _obeys_repeated_force(
+        self, previous: PreviousStart, contents: WalContents, start: int, index: int, cluster: Cluster
+    ) -> bool:
         """`start` is the index of the snapshot that the WAL's entries follow, and `index` that of the database."""
         entries, term, own_id = contents.entries, self._meta_number(TERM), cluster.local_id
         lists = memberships(cluster.membership(), unapplied_entries(entries, index, term))
+        registered = [url for each in lists for member in each.members.values() for url in member.peer_urls]
+        if previous.is_another(
+            max(start + len(entries), index), not set(registered).isdisjoint(self.options.peer_urls)
+        ):
+            return True
         has_whole_wal = start + len(entries) >= index and not is_overwritten(entries, index, term)
-        decide = partial(reason_to_ignore, own_id, self.options.forced_id, has_whole_wal, lists)
+        decide = partial(reason_to_ignore, own_id, previous.forced_id, has_whole_wal, lists)
         # Only the last condition needs the peers, so most starts with a forgotten flag do not wait for them.
         if reason := decide(False) or decide(other_voter_answers(own_id, lists, self.probe)):
             reason = f"the previous start had it too, and {reason}"
@@ -524,9 +529,11 @@ class Bootstrap:
         """Make this member a single-member cluster: commit all of its entries, and remove all other members."""
         config, state, local_id = self.config, contents.hard_state, cluster.local_id
         old_commit = state.commit
-        unapplied = unapplied_entries(contents.entries, index, self._meta_number(TERM))
+        entries = without_removal(contents.entries, local_id, max(old_commit, index))
+        unapplied = unapplied_entries(entries, index, self._meta_number(TERM))
         commit = max(old_commit, index + len(unapplied))
-        entries = [entry for entry in contents.entries if entry.index <= commit]
+        entries = [entry for entry in entries if entry.index <= commit]
+        same = next((at for at, entry in enumerate(entries) if entry is not contents.entries[at]), len(entries))
         last = memberships(cluster.membership(), unapplied)[-1]
         if local_id in last.removed:
             command = f"etcdutl snapshot restore {self.db_path} --skip-hash-check --data-dir NEW"
@@ -550,7 +557,8 @@ class Bootstrap:
         added = force_new_cluster_entries(votes, local_id, state.term, commit)
         contents.entries = entries + added
         contents.hard_state = HardState(state.term, state.vote, commit + len(added))
-        self.wal.save(contents.hard_state, added)  # with the commit index, because the next start may ignore the flag
+        # With the commit index, because the next start may ignore the flag.
+        self.wal.save(contents.hard_state, [*map(loaded, entries[same:]), *added])
         self.wal.sync()
         write_fellow(self.disk, config.snap_dir, 0)  # a rejoining member would not campaign
         if is_copy:

@@ -12,8 +12,12 @@ manager of two machines passes it after each failure of the other machine. So it
     no other voter answers                  a healthy member would be removed
 
 The third and fourth must hold before and after each unapplied membership change, which the others may have applied.
+
+A flag is not repeated if the previous start was not this member's: that of a copy at a new address, or one whose data
+has since been replaced by a backup from before the forcing.
 """
 
+from dataclasses import dataclass
 from typing import Final
 
 from quorate.base.units import SECOND
@@ -22,6 +26,19 @@ from quorate.server.boot.join import PeerProbe
 
 ANSWER_LIMIT_NS: Final = 5 * SECOND  # a peer that is still loading its data accepts the connection, and answers late
 ADVICE: Final = "to force a new cluster again, start the member once without the flag, and then with it"
+
+
+@dataclass
+class PreviousStart:
+    """What is known about a previous start with the flag."""
+
+    forced_id: int  # the member that has been forced in this data directory, or 0
+    index: int  # the data has reached it since
+    was_elsewhere: bool  # this start has none of its peer and client URLs, and lists only itself
+
+    def is_another(self, last_index: int, is_registered: bool) -> bool:
+        """Return whether it does not count. `is_registered` says whether the member list has this start's peer URL."""
+        return last_index < self.index or (self.was_elsewhere and not is_registered)
 
 
 def reason_to_ignore(

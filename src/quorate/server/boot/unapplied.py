@@ -7,7 +7,7 @@ this member, and a member does not fsync a new commit index by itself.
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.v2store import Membership
-from quorate.raft.types import NO_LIMIT, Entry
+from quorate.raft.types import ENTRY_NORMAL, NO_LIMIT, REMOVE_NODE, Entry
 from quorate.server.shared.raft_log import conf_changes
 
 
@@ -22,6 +22,16 @@ def is_overwritten(entries: list[Entry], index: int, term: int) -> bool:
 def unapplied_entries(entries: list[Entry], index: int, term: int) -> list[Entry]:
     """Return the entries that continue a database whose last entry has this index and term."""
     return [] if is_overwritten(entries, index, term) else [each for each in entries if each.index > index]
+
+
+def without_removal(entries: list[Entry], member_id: int, commit: int) -> list[Entry]:
+    """Return the entries with an empty one in place of each uncommitted removal of a member. Raises CorruptError."""
+
+    def kept(entry: Entry) -> Entry:
+        removes = any((change.type, change.node_id) == (REMOVE_NODE, member_id) for change in conf_changes([entry]))
+        return Entry(ENTRY_NORMAL, entry.term, entry.index, None) if removes else entry
+
+    return [each if each.index <= commit else kept(each) for each in entries]
 
 
 def memberships(stored: Membership, unapplied: list[Entry]) -> list[Membership]:
