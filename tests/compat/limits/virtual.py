@@ -38,7 +38,7 @@ class VirtualMember:
     def http1(self) -> VirtualConnection:
         node, size = self.node, self._limits.max_receive_bytes
         gateway = Gateway(node.router, self.loop, node.server.budgets, size, node.config.max_txn_ops, 100)
-        access = AccessController(node.log, ["*"], ["*"], False)
+        access = AccessController(node.log, ["*"], ["*"])
         return self._connect(Http1Connection, ClientFront(access, Mux(self.loop.supervisor), gateway, lambda: False))
 
     def _connect(self, kind: type, handler: object) -> VirtualConnection:
