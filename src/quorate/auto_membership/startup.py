@@ -22,6 +22,7 @@ from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
+from quorate.server.boot.repeated_force import IGNORING
 from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
@@ -111,8 +112,7 @@ class Startup:
             self.repair.decide(own, reports)
         elif has_quorum(own, self._options.initial_cluster, reports):
             self._options.force_new_cluster = False
-            reason = "this member's cluster has a quorum"
-            self._log.warn(CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason)
+            self._log.warn(CALLER, IGNORING, reason="this member's cluster has a quorum")
             self._begin_again()
         elif self._loop.monotonic_ns() < self.rounds.began_ns + FORCE_WAIT_NS:
             self.rounds.wait("checking that the cluster has no quorum before --force-new-cluster is obeyed")

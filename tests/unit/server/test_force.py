@@ -4,9 +4,11 @@ import pytest
 
 from quorate.auto_membership.state import State, load_state, save_state
 from quorate.base.start_error import StartError
+from quorate.interfaces import NullLog
 from quorate.member.assembly import Assembly
 from quorate.membership.member import Member, member_json
 from quorate.membership.v2store import Membership
+from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.raft.codec import encode_conf_change
@@ -233,6 +235,18 @@ def test_flag_is_not_repeated_after_snap_and_wal_were_replaced_by_a_backup():
         for name in ("snap", "wal"):
             machine.disk.remove_tree(f"d/member/{name}")
         install(machine.disk, backup)
+
+
+@pytest.mark.parametrize("running", [(), (B,)])
+def test_restored_member_is_forced_only_if_no_other_voter_answers(running):
+    machine = Machine()
+    machine.disk.write("snapshot.db", machine.disk.content("d/member/snap/db"))
+    machine.disk.remove_tree("d")
+    options = RestoreOptions(
+        "snapshot.db", "m1", "d", "", f"m1={PEER},b={url(B)}", peer_urls=[PEER], skip_hash_check=True
+    )
+    restore(machine.disk, options, NullLog())
+    assert len(machine.start(True, running)) == len(running)
 
 
 def test_forcing_drops_an_uncommitted_removal_of_the_member_and_keeps_later_writes():

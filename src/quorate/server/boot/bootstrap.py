@@ -69,13 +69,14 @@ from quorate.server.boot.join import (
     join_if_added,
 )
 from quorate.server.boot.old_db import old_database_error, replay_start
-from quorate.server.boot.repeated_force import ADVICE, PreviousStart, other_voter_answers, reason_to_ignore
+from quorate.server.boot.repeated_force import ADVICE, IGNORING, PreviousStart, other_voter_answers, reason_to_ignore
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.stuck_index import refuse_stuck_index
 from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries, without_removal
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
+from quorate.server.history.evidence import BOOTSTRAP_TERM
 from quorate.server.history.fellow_file import write_fellow
 from quorate.server.history.newcomer import Newcomer, Trust
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
@@ -375,6 +376,8 @@ class Bootstrap:
         correct_membership(cluster, self.backend, index, term, snapshot or Snapshot(), contents.entries, self.log)
         if (previous := self.options.previous_force) is not None:
             self.options.force_new_cluster = self._obeys_repeated_force(previous, contents, start.index, index, cluster)
+        elif self.options.force_new_cluster and snapshot is not None and not contents.entries:
+            self.options.force_new_cluster = snapshot.term > BOOTSTRAP_TERM or self._obeys_after_restore(cluster)
         if self.options.force_new_cluster:
             self._force_new_cluster(contents, index, cluster)
         else:
@@ -521,9 +524,15 @@ class Bootstrap:
         decide = partial(reason_to_ignore, own_id, previous.forced_id, has_whole_wal, lists)
         # Only the last condition needs the peers, so most starts with a forgotten flag do not wait for them.
         if reason := decide(False) or decide(other_voter_answers(own_id, lists, self.probe)):
-            reason = f"the previous start had it too, and {reason}"
-            self.log.warn(_CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason, advice=ADVICE)
+            self.log.warn(_CALLER, IGNORING, reason=f"the previous start had it too, and {reason}", advice=ADVICE)
         return not reason
+
+    def _obeys_after_restore(self, cluster: Cluster) -> bool:
+        """A restore has replaced the record of the previous start, so the flag may be a forgotten one."""
+        if answers := other_voter_answers(cluster.local_id, [cluster.membership()], self.probe):
+            reason = "this member was just restored together with other voters, and one of them is running"
+            self.log.warn(_CALLER, IGNORING, reason=reason, advice=ADVICE)
+        return not answers
 
     def _force_new_cluster(self, contents: WalContents, index: int, cluster: Cluster) -> None:
         """Make this member a single-member cluster: commit all of its entries, and remove all other members."""

@@ -25,6 +25,7 @@ from quorate.membership.v2store import Membership
 from quorate.server.boot.join import PeerProbe
 
 ANSWER_LIMIT_NS: Final = 5 * SECOND  # a peer that is still loading its data accepts the connection, and answers late
+IGNORING: Final = "ignoring --force-new-cluster; remove the flag"
 ADVICE: Final = "to force a new cluster again, start the member once without the flag, and then with it"
 
 
