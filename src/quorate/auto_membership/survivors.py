@@ -7,7 +7,7 @@ IDs say nothing about that, because a restore changes them.
     cluster         evidence                                                           verdict
     --------------  -----------------------------------------------------------------  ----------
     restored, or of unknown origin: any                                                SERVE
-    a sole founder  survivors that have not merely added its URL keep having a leader  STAY_OUT
+    a sole founder  survivors that have had it as a member keep having a leader        STAY_OUT
                     a survivor has a higher revision                                   PAUSE
     any other       the same, at the URL of a voter that has never started here        PAUSE
     any             no survivor has been such for SILENCE_NS                           SERVE
@@ -68,7 +68,7 @@ class Survivors:
             return
         urls = [] if not own.founded else reports if is_sole else unstarted_urls(own.members)
         found = [each for url in urls if url in reports and (each := _survivor(own, url, reports[url], url in leaders))]
-        led = [each for each in found if is_sole and each.has_leader and any(entry.name for entry in each.entries)]
+        led = [each for each in found if is_sole and each.has_leader and _has_known(each, own)]
         self._led_since_ns = None if not led else now_ns if self._led_since_ns is None else self._led_since_ns
         ahead = [each for each in found if each.report.revision > own.revision or not each.report.revision]
         if self._led_since_ns is not None and now_ns - self._led_since_ns >= self._leading_ns:
@@ -95,11 +95,18 @@ def _survivor(own: PeerReport, url: str, report: PeerReport, sends_heartbeats: b
     return Survivor(url, report, entries, sends_heartbeats or report.has_leader) if entries else None
 
 
+def _has_known(survivor: Survivor, own: PeerReport) -> bool:
+    """Return whether a survivor's cluster has had this member. Any cluster can add a URL, also by mistake."""
+    return survivor.report.cluster_id == own.cluster_id or any(entry.name for entry in survivor.entries)
+
+
 def _pause_reason(own: PeerReport, is_sole: bool, survivor: Survivor) -> str:
     report = survivor.report
     name, revision = report.name or "the member", f", at revision {report.revision}" if report.revision else ""
     listed = next((each for each in own.members if survivor.url in each.peer_urls), None)
     remove = "" if is_sole or listed is None else f", or run `etcdctl member remove {hex_id(listed.id)}` here"
+    if is_sole and survivor.has_leader:
+        return f"{_stay_out_reason(own, survivor)}. If that cluster lists this member by mistake, remove it there"
     return (
         f"its cluster was founded empty, but {name} at {survivor.url} has the data of an earlier cluster of these "
         f"members{revision}. To continue with that data, save this cluster's writes with `etcdctl snapshot save`, and "

@@ -6,6 +6,7 @@ leader and serves nothing in any case. This module only makes it say why, in its
 
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.membership.member import hex_id
 from quorate.peer.peer import Peer
 from quorate.server.core import Server
@@ -51,8 +52,9 @@ def _reason(server: Server, peers: dict[int, Peer]) -> str:
         return ""
     return (
         f"it was restored with the cluster ID {hex_id(server.cluster.cluster_id)}, but {' and '.join(sorted(others))}. "
-        "The members were restored from different files, with different programs (such as upstream's etcdutl and "
-        "Quorate's) or with different flags, or some were not restored yet. Restore each member that differs again, "
-        "into an empty directory, with the same file, program, --initial-cluster, --initial-cluster-token and "
-        "--bump-revision as the others."
+        "If those members serve, they may have newer writes: keep them, stop this member, and run "
+        f"`quorate member replace {shell_word(server.config.name)}`. Otherwise the members were restored from "
+        "different files, with different programs (such as upstream's etcdutl and Quorate's) or with different flags, "
+        "or some were not restored yet. Move the data of each member that differs aside, and restore it with the same "
+        "file, program, --initial-cluster, --initial-cluster-token and --bump-revision as the others."
     )

@@ -8,6 +8,7 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.histories import FLAGS, NEW, OLD, SHORT_LOG, empty_the_others, keys_of, refusal_of
 from tests.support.cluster import cluster
+from tests.support.oracle import QUORATE, run
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
@@ -43,12 +44,13 @@ def test_emptied_member_does_not_elect_a_lagging_peer(state, lagging_kind):
         assert keys_of(made, holder.start()) == OLD
 
 
-@pytest.mark.parametrize("state", ["new", "existing"])
-def test_one_of_two_voters_rejoins_at_once(state):
-    with cluster(["quorate"] * 2, SHORT_LOG) as made:
+@pytest.mark.parametrize(("state", "token"), [("new", "same"), ("existing", "same"), ("new", "as after a restore")])
+def test_one_of_two_voters_rejoins_at_once(state, token):
+    with cluster(["quorate"] * 2, [*SHORT_LOG, "--initial-cluster-token=same"]) as made:
         emptied = made.followers()[0]
         made.puts(emptied, OLD)
         empty(emptied, state)
+        emptied.flags.append(f"--initial-cluster-token={token}")
         assert keys_of(made, emptied.start()) == OLD
 
 
@@ -73,6 +75,9 @@ def test_empty_majority_pauses_until_the_survivor_stops_or_is_removed():
         survivor.start(wait=False)
         for member in (first, second):
             assert "at revision 21" in until(lambda member=member: refusal_of(made, member), 30)
+        report = run(*QUORATE, "doctor", f"--endpoints={first.endpoint},{second.endpoint}").stdout
+        assert "(paused)" in report
+        assert "no-agreement" not in report
         survivor.kill()
         assert keys_of(made, first) == NEW[:12]
 

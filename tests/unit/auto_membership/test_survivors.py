@@ -78,7 +78,8 @@ def test_sole_founder_stays_out_beside_a_lasting_leader_whatever_the_revisions()
 
 def test_member_add_in_another_cluster_does_not_stop_a_sole_member_for_good():
     added = replace(LED, revision=11, members=[Member(9, SOLE.peer_urls), *members("bc")])
-    assert verdicts(SOLE, *[added] * 9) == [Verdict.PAUSE] * 9
+    assert verdicts(SOLE, *[replace(added, cluster_id=8)] * 9) == [Verdict.PAUSE] * 9
+    assert verdicts(SOLE, *[added] * 5)[-1] == Verdict.STAY_OUT
 
 
 def test_heartbeats_of_upstream_etcd_stop_a_sole_founder():

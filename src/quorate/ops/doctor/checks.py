@@ -182,7 +182,8 @@ def no_agreement(state: ClusterState) -> Found:
     down = {member.id for member in state.members if member.down}
     leaders = {member.status.leader for member in state.answering()} - {0} - down
     enough = 2 * state.running_voters() >= len(state.voters())  # both are 0 behind a proxy
-    if state.has_quorum is False and leaders and enough:
+    refuse = all(member.withheld_reason() for member in state.answering())  # `members-waiting` has their reason
+    if state.has_quorum is False and leaders and enough and not refuse:
         text = "members are reachable but cannot commit: writes and linearizable reads fail"
         yield ERROR, text, "Check for a full or stalled disk, starting with the leader. Then check the peer network."
 

@@ -167,9 +167,11 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
             newcomer.trust = Trust.TRUSTED
             return _assign_ids(initial, local_id, running, probe, log)
         same = [each for each in reported if each.cluster_id == initial.cluster_id]
-        if started_id := _started_id(same, own):
-            _judge(replace(own, id=started_id), same, probe, log, newcomer)
-            running = next(each for each in same if only_fellow(each.members, started_id))
+        pairs = [each for each in reported if only_fellow(each.members, _started_id([each], own))]
+        known = same or pairs  # a restore has changed the cluster ID, but one of two voters needs no quorum to rejoin
+        if started_id := _started_id(known, own):
+            _judge(replace(own, id=started_id), known, probe, log, newcomer)
+            running = next(each for each in known if only_fellow(each.members, started_id))
             return _assign_ids(initial, local_id, running, probe, log)
         obstacles |= {each.peer_url: _obstacle(each, initial.cluster_id, local_id) for each in reported}
         reason = "; ".join(filter(None, obstacles.values()))
@@ -180,7 +182,8 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
             return initial if newcomer.trust == Trust.TRUSTED else None
         if next(attempts) % RETRIES_PER_WARNING == 0:
             advice = (
-                f"To join that cluster, run `{replace_command(own)}`. To form a new cluster, correct "
+                f"To join that cluster, run `{replace_command(own)}`. That needs its quorum; if a majority has lost "
+                "its data, first stop that peer, and run `quorate recover` there. To form a new cluster, correct "
                 "--initial-cluster and --initial-cluster-token or stop that peer, and restart this member"
             )
             log.warn(_CALLER, "waiting to be added to the cluster that a peer runs", reason=reason, advice=advice)
