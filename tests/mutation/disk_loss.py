@@ -49,7 +49,7 @@ DISK_LOSS: Final = (
     Fault(
         "archive-ignored",
         "Empty members found an empty cluster although the archive has a history.",
-        _seeds(2, "empty-all"),
+        _seeds(16, "empty-all"),
         (Edit(_EMPTY, "self._note = backup,", 'self._note = "",'),),
     ),
     Fault(
@@ -70,7 +70,7 @@ DISK_LOSS: Final = (
     Fault(
         "restore-loses-keys",
         "A restored cluster lacks the acknowledged writes that the archive holds.",
-        _seeds(2, "empty-all"),
+        _seeds(16, "empty-all"),
         (
             Edit(
                 "ops/offline/restore.py",
@@ -124,7 +124,7 @@ DISK_LOSS: Final = (
     Fault(
         "other-history-followed",
         "A member with data follows the leader of a cluster that emptied members have formed with the old IDs.",
-        _seeds(3, "empty-others --members 3"),
+        _seeds(24, "empty-others --members 3"),
         (Edit(_EVIDENCE, 'return own != "" and other not in ("", own)', "return False"),),
     ),
     Fault(

@@ -94,7 +94,8 @@ class Operator:
     def _change(self, leader: ManualMachine) -> None:
         server, members = leader.member()[0], leader.members()
         unwanted = [each for each in members if self._at(each).retired or self._is_lost(leader, each)]
-        unwanted.sort(key=lambda member: self._at(member).retired)
+        # Remove the members that add nothing to the quorum first.
+        unwanted.sort(key=lambda each: (bool(each.client_urls), self._at(each).serves()))
         learners = [each for each in members if each.is_learner]
         missing = [each for each in self.active() if each not in map(self._at, members)]
         if unwanted and len(leader.voters()) > (0 if unwanted[0].is_learner else 1):

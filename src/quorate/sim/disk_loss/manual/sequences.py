@@ -187,7 +187,7 @@ class SequenceRun(ManualRun):
         self._take_away(machines)
         self._empty(list(machines[:quorum]))
         self._bring_back(machines[:quorum])
-        if self._burst(self._rng.choice((1, 1, 1, 3 * _MANY_WRITES))):
+        if self._burst(self._rng.choice((1, 10, 10, 3 * _MANY_WRITES))):
             self.reach(f"empty majorities beside a survivor with {f'IDs from {change}' if change else 'their IDs'}")
         survivors = machines[quorum:]
         if len(survivors) > 1 and self._rng.random() < 0.5:  # it may get a snapshot instead of the first entries
