@@ -122,7 +122,7 @@ VOLUMES: Final = (
     one_edit(
         "marked-copy-ignores-flag", "A copy that was marked despite --force-new-cluster can never use the flag.",
         _address_test("forced_copy"),
-        "auto_membership/force_flag.py", "len(options.initial_cluster) != 1", "True",
+        "auto_membership/force_flag.py", "if is_alone and self._quarantine.read()[0] == COPY:", "if False:",
     ),
     # -- Moves
     one_edit(
