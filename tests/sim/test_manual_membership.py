@@ -37,3 +37,9 @@ def test_random_faults_violate_no_invariant(seed: int) -> None:
 )
 def test_sequence_reaches_its_situation(sequence: str, situation: str) -> None:
     assert any(finished_run(seed, sequence).reached[situation] for seed in range(1, 30))
+
+
+def test_rejoining_member_votes_for_its_fellow_voter_after_that_has_restarted() -> None:
+    plan = LossPlan(67, 2, manual=True)
+    plan.faults = ["two-voters"]
+    SequenceRun(plan).run()
