@@ -78,7 +78,7 @@ class Startup:
     def configure(self) -> None:
         """Put the decided first start, if there is one, into the bootstrap options."""
         state, options = self.file.state, self._options
-        self._quarantine.check_copy(options.force_new_cluster)
+        self._quarantine.check(options.force_new_cluster)
         options.new_cluster = state.founding
         if state.is_decided:
             options.assigned = Cluster(self._log, self._config.max_learners)

@@ -4,17 +4,17 @@ Members that lose their disks found a new cluster with their old flags, unless a
 A survivor is a voter of another history that lists the peer URL of a voter that has started here. Cluster and member
 IDs say nothing about that, because a restore changes them.
 
-    cluster         evidence                                                           verdict
-    --------------  -----------------------------------------------------------------  ----------
-    restored, or of unknown origin: any                                                SERVE
-    a sole founder  survivors that have had it as a member keep having a leader        STAY_OUT
-                    a survivor has a higher revision                                   PAUSE
-    any other       the same, at the URL of a voter that has never started here        PAUSE
-    any             no survivor has been such for SILENCE_NS                           SERVE
+    cluster                   evidence                                                     verdict
+    ------------------------  -----------------------------------------------------------  --------
+    not known to be founded   any                                                          SERVE
+    a sole founder            survivors that have had it as a member keep having a leader  STAY_OUT
+                              a survivor has a higher revision                             PAUSE
+    any other                 the same, at the URL of a voter that has never started here  PAUSE
+    any                       no such evidence for SILENCE_NS                              SERVE
 
-A pause changes nothing, and ends by itself. Only STAY_OUT is recorded. A member that has just lost its quorum still
-names its leader, so a leader counts after several election timeouts. Upstream etcd reports neither a history nor a
-revision: it is a survivor only while it sends heartbeats to a sole founder, and then counts as ahead and led.
+A pause changes no data, and ends automatically. Only STAY_OUT is recorded. A member that has just lost its quorum still
+names its leader, so a leader counts only after several election timeouts. Upstream etcd reports neither a history nor a
+revision. It is a survivor only while it sends heartbeats to a sole founder, and then counts as having more data.
 """
 
 from collections.abc import Collection

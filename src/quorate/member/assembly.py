@@ -90,7 +90,7 @@ class Assembly:
             quarantine = Quarantine(host.disk, host.config.snap_dir)
             force = ForceFlag(host.options, host.config.client_urls, file, quarantine)
             force.defer_if_repeated()
-            quarantine.check_copy(host.options.force_new_cluster)
+            quarantine.check(host.options.force_new_cluster)
             self.run(self.load(force.started))
             return
         from quorate.auto_membership.startup import Startup

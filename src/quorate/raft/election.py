@@ -29,7 +29,7 @@ def start_election(raft: Raft, kind: int) -> None:
             raft.logger.debug(f"{raft.id:x} ignoring MsgHup because already leader")
         return
     if raft.may_campaign is not None and not raft.may_campaign():
-        raft.lead = 0  # the timeout has restarted, so the old leader's lease could otherwise refuse votes for good
+        raft.lead = NONE  # the timeout has restarted, so the old leader's lease could otherwise refuse votes for good
         return
     if not raft.promotable():
         raft.warn(f"{raft.id:x} is unpromotable and can not campaign")

@@ -63,7 +63,7 @@ class Quarantine:
         instead = f"To continue with this member's data instead, stop the earlier cluster, and delete {self.path}"
         return SecondClusterError(f"{found}. {instead}")
 
-    def check_copy(self, force_new_cluster: bool) -> None:
+    def check(self, force_new_cluster: bool) -> None:
         """Raise StartError if a finding keeps the member out. The bootstrap decides about a forced copy."""
         kind, found = self.read()
         if kind == SECOND_CLUSTER or (kind == COPY and not force_new_cluster):
