@@ -5,8 +5,8 @@ accept it. It is then merged into another that is not ahead of it. Watches that 
 each other, because a member ends them when it has none.
 
 A member stops a watch when its user loses access. So watches are merged only if their members have reported the same
-login ID, which stands for a user and its password. etcd and releases up to 0.6.0 report none. Those releases use the
-ID in SHARED_WATCH to keep a watch open while any of its users may read it; later ones only recognize the proxy by it.
+login ID, which stands for a user and its password. Another proxy, etcd and releases up to 0.6.0 report none, and
+then the tokens must be equal. A member recognizes the proxy by SHARED_WATCH.
 
     event                          what happens to the client watches
     -----------------------------  ----------------------------------------------------------------------------------
@@ -21,7 +21,6 @@ loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
 """
 
 import asyncio
-import hashlib
 import os
 from collections.abc import Iterable
 from typing import Final
@@ -66,6 +65,8 @@ REFRESH_S: Final = 60.0
 """The interval of progress requests, which keep a quiet watch's revision ahead of routine compactions."""
 
 PROGRESS_S: Final = 1.0  # how long a watch waits for a progress report before it fails over or its stream ends
+
+_TOKENS: Final = (b"token", b"authorization")
 
 Kind = tuple[bytes, bytes, bool]
 """The key, the range end, and whether a leader is required. Only watches of one kind are merged."""
@@ -167,7 +168,7 @@ class Broadcast:
     async def _run(self) -> None:
         await self._apply_backpressure()
         upstream = self._hub.upstream
-        fields = [*self._fields, (SHARED_WATCH, self._hub.shared_id(self.kind))]
+        fields = [*self._fields, (SHARED_WATCH, os.urandom(16).hex().encode())]
         self._fail(await upstream.keep_stream(WATCH, fields, can_resume_watch, self._begin, self._received))
 
     def _fail(self, error: RpcError) -> None:
@@ -201,7 +202,7 @@ class Broadcast:
         self._header = ResponseHeader()
         self._header.CopyFrom(response.header)  # a reference would keep the events in memory
         if response.created:
-            self._login_id = _login_id(raw)
+            self._login_id = _login_id(raw) or b" ".join([value for name, value in self._fields if name in _TOKENS])
             response.DiscardUnknownFields()
             self._created(response)
         elif response.events:
@@ -320,11 +321,6 @@ class WatchHub:
         self.serving: dict[Receiver, Broadcast] = {}
         self.coalesced_events = 0
         self._broadcasts: dict[Kind, dict[Broadcast, None]] = {}
-        self._secret = os.urandom(16)
-
-    def shared_id(self, kind: Kind) -> bytes:
-        """Return an ID for the upstream watches of one kind, which no client of the member can guess."""
-        return hashlib.blake2b(repr(kind).encode(), key=self._secret, digest_size=16).hexdigest().encode()
 
     def coalesced_watches(self) -> int:
         """Return how many client watches share another's upstream watch."""

@@ -18,7 +18,7 @@ from quorate.wire.pieces import Piece
 from quorate.wire.traffic import LARGE_BYTES, Traffic
 
 NEVER_NS: Final = 1 << 62
-SHARED_WATCH: Final = b"quorate-shared-watch"  # metadata: the ID of the streams that a gRPC proxy may merge
+SHARED_WATCH: Final = b"quorate-shared-watch"  # metadata with a random value: the client is a gRPC proxy
 LOGIN_ID_FIELD: Final = 1000  # of a `created` response on such a stream; the proxy merges only watches with equal IDs
 
 

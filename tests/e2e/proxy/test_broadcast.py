@@ -205,12 +205,11 @@ def test_member_decides_whether_a_client_may_join_a_shared_watch(cluster: Cluste
     assert cluster.watch(10, client=denied, key=b"other").responses[-1].watch_id == 0
 
 
-def test_watches_that_may_be_merged_carry_one_id_to_the_member(cluster: Cluster) -> None:
-    for metadata, key in (({"token": b"a"}, b"k"), ({"token": b"b"}, b"k"), ({"token": b"a"}, b"l"), ({}, b"k")):
-        cluster.request(cluster.connect(**metadata), create_request=WatchCreateRequest(key=key))
-    first, same_key, other_key, anonymous = (each.shared_id for each in cluster.streams)
-    assert first == same_key == anonymous != other_key
-    assert first != Cluster(cluster.loop).hub.shared_id((b"k", b"", False))
+def test_without_a_login_id_only_watches_with_the_same_token_are_merged(cluster: Cluster) -> None:
+    for token in (b"a", b"b", b"a"):
+        cluster.watch(9, client=cluster.connect(token=token))
+    first, second = cluster.streams
+    assert first.shared_id != second.shared_id  # a member of 0.6.0 would let one user's permission cover both
 
 
 def test_only_watches_with_the_same_login_id_are_merged(cluster: Cluster) -> None:
@@ -234,7 +233,11 @@ def test_client_that_must_log_in_again_learns_where_to_resume(cluster: Cluster) 
 
 
 def test_clients_resume_with_their_own_tokens(cluster: Cluster) -> None:
-    expired, *valid = (cluster.watch(9, client=cluster.connect(token=token)) for token in (b"old", b"a", b"b", b"b"))
+    login = bytes_field(LOGIN_ID_FIELD, b"one user")
+    expired, *valid = clients = [cluster.connect(token=token) for token in (b"old", b"a", b"b", b"b")]
+    for client in clients:
+        cluster.request(client, create_request=WatchCreateRequest(key=b"k"))
+        cluster.deliver(cluster.streams[-1], response(9, created=True) + login)
     (shared,) = cluster.streams
     cluster.deliver(shared, response(10, 10))
     cluster.deliver(shared, None)
@@ -244,7 +247,7 @@ def test_clients_resume_with_their_own_tokens(cluster: Cluster) -> None:
     assert expired.sent.get_nowait().code == errors.UNAVAILABLE
     assert not any(each.canceled for each in expired.responses)
     for stream in streams.values():
-        cluster.deliver(stream, response(10, created=True))
+        cluster.deliver(stream, response(10, created=True) + login)
     (shared,) = cluster.streams
     cluster.deliver(shared, response(11, 11))
     assert [(each.seen, len(each.responses)) for each in valid] == [([10, 11], 3)] * 3
