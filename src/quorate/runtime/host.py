@@ -7,6 +7,7 @@ from typing import Final
 from quorate.api.callstats import CallStats
 from quorate.api.services import Services
 from quorate.base.histogram import RPC_SECONDS, Histogram
+from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND
 from quorate.interfaces import Disk
 from quorate.member.assembly import Assembly
@@ -31,6 +32,7 @@ from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.probes import Probes
 from quorate.runtime.startup.root_password import read_password
+from quorate.runtime.startup.system_cas import system_cas_problem
 from quorate.runtime.startup.waiting import Waiting
 from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
@@ -70,6 +72,8 @@ class OsHost(Host):
     def open(self) -> None:
         """Bind the ports, and read what the settings refer to. Call `close` even if this raises."""
         settings = self.settings
+        if problem := system_cas_problem(settings):  # an embedded member's settings need not come from flags
+            raise StartError(problem)
         PAUSES.watch()
         if settings.initial_root_password_file:
             self.root_password = read_password(settings.initial_root_password_file)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.base.urls import parse_urls
 from quorate.cli.etcd.values import SettingError
@@ -40,6 +41,13 @@ def test_flag_keywords_accept_strings_and_typed_values(
 ) -> None:
     for value in (text, typed):
         assert attrgetter(field)(settings(tmp_path, **{keyword: value})) == found
+
+
+def test_member_does_not_trust_the_system_cas_through_a_field_either(tmp_path: Path) -> None:
+    tls = TlsInfo(cert_file="c.pem", key_file="k.pem", client_cert_auth=True)
+    with pytest.raises(StartError, match="--client-cert-auth is set without --trusted-ca-file"):
+        EmbeddedMember(tmp_path / "data", client_tls=tls).start()
+    assert not (tmp_path / "data/member").exists()
 
 
 def test_settings_without_a_flag_can_be_passed_by_field_name(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from quorate.cli.etcd.flags import CLUSTER_STATES, DEFAULT_NAME, FLAGS, MAX_SAMP
 from quorate.cli.etcd.values import SettingError, Values
 from quorate.interfaces import Log
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.startup.system_cas import system_cas_problem
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tracing import TracingSettings
 from quorate.sched.limits import MIN_TOTAL_BYTES
@@ -51,9 +52,8 @@ def resolve(values: Values, gates: dict[str, bool], log: Log) -> MemberSettings:
     _check_tls_versions(values)
     _refuse(values)
     settings = _member_settings(values, gates, advertised, log)
-    clients = [*settings.listen_client_urls, *settings.listen_client_http_urls, *settings.listen_metrics_urls]
-    _refuse_system_cas("client", settings.client_tls, clients)
-    _refuse_system_cas("peer", settings.peer_tls, settings.listen_peer_urls)
+    if problem := system_cas_problem(settings):
+        raise SettingError(problem)
     if _discovers(values):
         from quorate.cli.etcd.discovery.settings import chosen_registry  # imports the client library
 
@@ -205,20 +205,6 @@ def _refuse(values: Values) -> None:
         value = values.value(flag.name)
         if flag.state == REFUSED and value != flag.value and value not in ([], [""]):
             raise SettingError(f"--{flag.name}: {flag.note}")
-
-
-def _refuse_system_cas(side: str, info: TlsInfo, urls: list[Url]) -> None:
-    """Raise SettingError if a listener would authenticate by the system's CAs. With auto TLS, it verifies nothing."""
-    secure = [url.text for url in urls if url.is_secure]
-    if secure and info.client_cert_auth and not info.trusted_ca_file and not info.empty:
-        from quorate.tls.pem import system_bundle
-
-        prefix = "--peer-" if side == "peer" else "--"
-        raise SettingError(
-            f"{prefix}client-cert-auth is set without {prefix}trusted-ca-file, so {secure[0]} would accept a {side} "
-            f"certificate from any CA that the system trusts; set {prefix}trusted-ca-file to the CA of your {side}s. "
-            f"To trust the system's CAs on purpose, set {prefix}trusted-ca-file={system_bundle()}"
-        )
 
 
 def _member_settings(values: Values, gates: dict[str, bool], advertised: list[Url], log: Log) -> MemberSettings:
