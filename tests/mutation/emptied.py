@@ -21,7 +21,7 @@ EMPTIED: Final = (
         _seeds(1, "lagging-peer"),
         (
             Edit(_NEWCOMER, "if member_id in started_ids(each.members)]", "if False]"),
-            Edit(_JOIN, "if started_id := _started_id(known, own):", "if started_id := 0:"),
+            Edit(_JOIN, "if started_id := _started_id(same, own):", "if started_id := 0:"),
         ),
     ),
     one_edit(

@@ -31,7 +31,8 @@ class OriginRule:
         origin = header[:_SHOWN_CHARACTERS].decode("latin-1")
         text = "rejecting HTTP request from a web page whose origin is not listed in --cors"
         self._log.warn(_CALLER, text, origin=origin, remote_addr=request.peer)
-        return f"requests from the origin {origin} are not allowed; if you trust it, add it to --cors, with its port"
+        remedy = "add it to --cors, with its port" if origin.startswith(("http:", "https:")) else "set --cors='*'"
+        return f"requests from the origin {origin} are not allowed; if you trust it, {remedy}"
 
     def _admits(self, authority: str, request: HttpRequest) -> bool:
         host = host_name(authority)

@@ -432,7 +432,10 @@ class Wal:
 
 def has_segments(disk: Disk, path: str) -> bool:
     """Return whether a directory holds a WAL segment. Other files, even those that end in .wal, do not count."""
-    return disk.exists(path) and any(parse_wal_name(name) is not None for name in disk.list_dir(path))
+    try:
+        return disk.exists(path) and any(parse_wal_name(name) is not None for name in disk.list_dir(path))
+    except FileNotFoundError:  # a symlink into a volume that is not mounted
+        return False
 
 
 def _may_follow(last: HardState, state: HardState) -> bool:

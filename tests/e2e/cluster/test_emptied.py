@@ -44,7 +44,9 @@ def test_emptied_member_does_not_elect_a_lagging_peer(state, lagging_kind):
         assert keys_of(made, holder.start()) == OLD
 
 
-@pytest.mark.parametrize(("state", "token"), [("new", "same"), ("existing", "same"), ("new", "as after a restore")])
+@pytest.mark.parametrize(
+    ("state", "token"), [("new", "same"), ("existing", "same"), ("existing", "as after a restore")]
+)
 def test_one_of_two_voters_rejoins_at_once(state, token):
     with cluster(["quorate"] * 2, [*SHORT_LOG, "--initial-cluster-token=same"]) as made:
         emptied = made.followers()[0]

@@ -237,16 +237,18 @@ def test_flag_is_not_repeated_after_snap_and_wal_were_replaced_by_a_backup():
         install(machine.disk, backup)
 
 
-@pytest.mark.parametrize("running", [(), (B,)])
-def test_restored_member_is_forced_only_if_no_other_voter_answers(running):
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_restored_member_is_forced_unless_another_restored_voter_runs(is_restored, monkeypatch):
     machine = Machine()
     machine.disk.write("snapshot.db", machine.disk.content("d/member/snap/db"))
     machine.disk.remove_tree("d")
     options = RestoreOptions(
         "snapshot.db", "m1", "d", "", f"m1={PEER},b={url(B)}", peer_urls=[PEER], skip_hash_check=True
     )
-    restore(machine.disk, options, NullLog())
-    assert len(machine.start(True, running)) == len(running)
+    cluster = restore(machine.disk, options, NullLog())
+    answer = Answer(200, {"x-etcd-cluster-id": f"{cluster.cluster_id if is_restored else 7:x}"}, cluster.members_json())
+    monkeypatch.setattr(Host, "get", lambda _, urls, *_more: [answer] * len(urls))
+    assert len(machine.start(True)) == is_restored
 
 
 def test_forcing_drops_an_uncommitted_removal_of_the_member_and_keeps_later_writes():

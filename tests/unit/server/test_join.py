@@ -127,6 +127,23 @@ def test_late_founder_takes_its_whole_log_from_the_leader_because_the_others_may
         assert set(components.peers_to_dial()) == {A.id, B.id}
 
 
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_emptied_member_gets_advice_although_its_flags_lack_a_later_member(is_learner: bool) -> None:
+    own, log = started(C), Warnings()
+    own.is_learner = is_learner
+    peers = ScriptedPeers({"a": foreign(A, B, own, Member(5, ["http://d:2380"]))})
+    with pytest.raises(StartError, match="has already been bootstrapped"):
+        join(INITIAL, C.id, peers, log, Newcomer())
+    assert f"replace c --peer-urls=http://c:2380{' --learner' * is_learner}`" in log.text
+
+
+def test_one_of_two_voters_with_a_new_token_waits_and_is_told_how_to_rejoin() -> None:
+    log = Warnings()
+    with pytest.raises(StartError, match="cluster ID mismatch"):
+        join_if_added(INITIAL, C.id, ScriptedPeers({"a": foreign(started(A), started(C))}), log, Newcomer())
+    assert "restart this member with --initial-cluster-state=existing" in log.text
+
+
 def test_existing_does_not_take_an_id_that_has_started() -> None:
     peers = ScriptedPeers({"a": same(A, B, C), "b": same(A, started(B), started(C))})
     with pytest.raises(StartError, match="has already been bootstrapped"):

@@ -65,6 +65,7 @@ from quorate.server.boot.join import (
     DiscoveryFailedError,
     PeerProbe,
     Registry,
+    is_awaited,
     join,
     join_if_added,
 )
@@ -184,7 +185,7 @@ class Bootstrap:
         index = self._open_backend()
         clean_up(self.disk, config.snap_dir, self.log)
         known = has_segments(self.disk, config.wal_dir)
-        if known:
+        if self.disk.exists(config.wal_dir):
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         _check_storage_version(self.backend, self.log)
         if not known:
@@ -529,9 +530,9 @@ class Bootstrap:
 
     def _obeys_after_restore(self, cluster: Cluster) -> bool:
         """A restore has replaced the record of the previous start, so the flag may be a forgotten one."""
-        if answers := other_voter_answers(cluster.local_id, [cluster.membership()], self.probe):
+        if answers := is_awaited(cluster, self.probe):
             reason = "this member was just restored together with other voters, and one of them is running"
-            self.log.warn(_CALLER, IGNORING, reason=reason, advice=ADVICE)
+            self.log.warn(_CALLER, IGNORING, reason=reason, advice=f"{ADVICE}, while the others are stopped")
         return not answers
 
     def _force_new_cluster(self, contents: WalContents, index: int, cluster: Cluster) -> None:

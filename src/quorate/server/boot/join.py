@@ -167,12 +167,8 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
             newcomer.trust = Trust.TRUSTED
             return _assign_ids(initial, local_id, running, probe, log)
         same = [each for each in reported if each.cluster_id == initial.cluster_id]
-        pairs = [each for each in reported if only_fellow(each.members, _started_id([each], own))]
-        known = same or pairs  # a restore has changed the cluster ID, but one of two voters needs no quorum to rejoin
-        if started_id := _started_id(known, own):
-            _judge(replace(own, id=started_id), known, probe, log, newcomer)
-            running = next(each for each in known if only_fellow(each.members, started_id))
-            return _assign_ids(initial, local_id, running, probe, log)
+        if started_id := _started_id(same, own):
+            return _rejoin(replace(own, id=started_id), same, probe, log, newcomer)
         obstacles |= {each.peer_url: _obstacle(each, initial.cluster_id, local_id) for each in reported}
         reason = "; ".join(filter(None, obstacles.values()))
         if not reason:
@@ -181,14 +177,23 @@ def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, n
             newcomer.hear(local_id, same)
             return initial if newcomer.trust == Trust.TRUSTED else None
         if next(attempts) % RETRIES_PER_WARNING == 0:
+            how = f"run `{replace_command(own)}`; without a quorum, first run `quorate recover` on that peer"
+            if any(only_fellow(each.members, _started_id([each], own)) for each in reported):
+                how = "restart this member with --initial-cluster-state=existing"  # a restore changes the cluster ID
             advice = (
-                f"To join that cluster, run `{replace_command(own)}`. That needs its quorum; if a majority has lost "
-                "its data, first stop that peer, and run `quorate recover` there. To form a new cluster, correct "
-                "--initial-cluster and --initial-cluster-token or stop that peer, and restart this member"
+                f"To join that cluster, {how}. To form a new cluster, correct --initial-cluster and "
+                "--initial-cluster-token or stop that peer, and restart this member"
             )
             log.warn(_CALLER, "waiting to be added to the cluster that a peer runs", reason=reason, advice=advice)
         if not probe.pause(RETRY_NS):
             raise StartError(f"cannot bootstrap a new cluster: {reason}")
+
+
+def is_awaited(cluster: Cluster, probe: PeerProbe) -> bool:
+    """Return whether a running peer of this cluster lists its local member as not yet started."""
+    reported = _ask(probe, _other_urls(cluster, cluster.local_id), EXISTING_LIMIT_NS, None)
+    listed = [member for each in reported if each.cluster_id == cluster.cluster_id for member in each.members]
+    return any(member.id == cluster.local_id and not member.client_urls for member in listed)
 
 
 def _has_same_urls(member: Member, own: Member) -> bool:
@@ -213,24 +218,28 @@ def _started_id(reported: list[RunningCluster], own: Member) -> int:
     return next((each.id for each in started if each.id == own.id or _has_same_urls(each, own)), 0)
 
 
-def _judge(own: Member, reported: list[RunningCluster], probe: PeerProbe, log: Log, newcomer: Newcomer) -> None:
-    """Let `newcomer` hear the responses about `own.id`. Raises EmptiedError if the member has lost its data."""
+def _rejoin(own: Member, reported: list[RunningCluster], probe: PeerProbe, log: Log, newcomer: Newcomer) -> Cluster:
+    """Return the cluster of a member that a peer lists as started under `own.id`. Raises EmptiedError if it is out."""
     knowing = witnesses(own.id, reported)
-    pairs = [each.peer_url for each in knowing if only_fellow(each.members, own.id)]
+    pairs = [each for each in knowing if only_fellow(each.members, own.id)]
+    urls = [each.peer_url for each in pairs]
     for attempt in count(1):
-        answers = zip(pairs, probe.get(pairs, REPORT_PATH, EXISTING_LIMIT_NS), strict=True)
-        newcomer.hear(own.id, [each for url, answer in answers if (each := _report(url, answer))] + reported)
-        if not knowing or newcomer.trust != Trust.DOUBTED or not probe.pause(RETRY_NS):
+        answers = zip(urls, probe.get(urls, REPORT_PATH, EXISTING_LIMIT_NS), strict=True)
+        newcomer.hear(own.id, [each for url, answer in answers if (each := _report(url, answer))] + knowing)
+        if newcomer.trust != Trust.DOUBTED or not probe.pause(RETRY_NS):
             break
         if attempt % RETRIES_PER_WARNING == 0:  # a leader without quorum steps down within two election timeouts
             advice = "If it keeps leading, another process acts as this member; check --name and --data-dir"
             log.warn(_CALLER, "waiting to rejoin until the other voter has stopped leading", advice=advice)
-    if newcomer.trust == Trust.REJOINING:
-        log.warn(_CALLER, "this member has lost its data; rejoining, because the only other voter has every write")
-    elif knowing:
+    if newcomer.trust != Trust.REJOINING:
         advice = emptied_advice(own, knowing[0])
         log.warn(_CALLER, "this member has run before, but its data directory is empty", advice=advice)
         raise EmptiedError(own.id)
+    log.warn(_CALLER, "this member has lost its data; rejoining, because the only other voter has every write")
+    cluster = Cluster(log)
+    cluster.set_id(own.id, pairs[0].cluster_id)
+    cluster.members = {member.id: member for member in pairs[0].members}
+    return cluster
 
 
 def _report(url: str, answer: Answer | None) -> RunningCluster | None:
@@ -265,10 +274,15 @@ def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log, newcomer: 
     own = initial.members[local_id]
     running = _newest(reported, own.peer_urls)
     same = [each for each in reported if each.cluster_id == running.cluster_id]
+    # First, because the flags of an emptied member lack the members that were added after it.
+    if started_id := _started_id([running], own):
+        return _rejoin(replace(own, id=started_id), same, probe, log, newcomer)
     joined = _assign_ids(initial, local_id, running, probe, log)
     assigned = joined.member_by_name(own.name)
     assert assigned is not None, own.name
-    _judge(assigned, same, probe, log, newcomer)
+    if witnesses(assigned.id, same):
+        return _rejoin(assigned, same, probe, log, newcomer)
+    newcomer.hear(assigned.id, same)
     return joined
 
 

@@ -22,7 +22,7 @@ because a part of the log may list it as the only voter.
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
@@ -151,13 +151,15 @@ def _is_fellow(response: RunningCluster, member_id: int) -> bool:
 
 def replace_command(own: Member) -> str:
     """Return the command that gives a member a new ID."""
-    return f"quorate member replace {shell_word(own.name)} --peer-urls={shell_word(','.join(own.peer_urls))}"
+    urls, learner = shell_word(",".join(own.peer_urls)), " --learner" if own.is_learner else ""
+    return f"quorate member replace {shell_word(own.name)} --peer-urls={urls}{learner}"
 
 
 def emptied_advice(own: Member, witness: RunningCluster) -> str:
     """Return what a person can do about an emptied member, which `witness` lists as started."""
     found = f"{witness.peer_url} has seen it start. Check --data-dir and its volume. If the data is lost"
-    join = f"run `{replace_command(own)}`, and start this member as that says"
+    is_learner = any(each.id == own.id and each.is_learner for each in witness.members)
+    join = f"run `{replace_command(replace(own, is_learner=is_learner))}`, and start this member as that says"
     fellow = only_fellow(witness.members, own.id)
     if fellow is None:
         return (
