@@ -15,6 +15,7 @@ from quorate.membership.member import Member
 from quorate.ops.offline.recover.install import Options, recover
 from quorate.ops.offline.recover.plan import make_plan
 from quorate.ops.offline.recover.survivor import inspect
+from quorate.server.shared.state import OTHER_HISTORY
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.archive import BUMP
 from quorate.sim.disk_loss.manual.histories import History, HistoryLedger, Origin
@@ -132,6 +133,8 @@ class Operator:
         has_ids = (volume.cluster_id, volume.member_id) == ids
         if machine.lacked_entries and has_ids:
             return True
+        if volume.history is None and has_ids and machine.server and machine.server.state.value == OTHER_HISTORY:
+            return True  # it has committed only the empty entry of an earlier leader, and advises a replacement
         if volume.history is self.wanted and has_ids:
             return machine.left or (machine.refused and bool(volume.earlier))
         if not member.name and not self._ledger.disks_of(*ids):
