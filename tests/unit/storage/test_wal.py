@@ -24,8 +24,8 @@ from quorate.server.consensus.received_snapshot import save_received
 from quorate.storage import wal_record, wal_tail
 from quorate.storage.snapfile import SaveTimes
 from quorate.storage.wal import Wal, WalOptions, has_segments
-from quorate.storage.wal_reader import WalContents, valid_snapshots
-from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
+from quorate.storage.wal_reader import END, RecordReader, WalContents, valid_snapshots
+from quorate.storage.wal_record import ENTRY, Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.memory import MemoryDisk, MemoryFile
 from tests.unit.raft.group import encode_entry
@@ -603,6 +603,17 @@ def test_zeroed_wal_tail_yields_a_prefix_of_entries_or_corrupt_error() -> None:
             got = keys(outcome.entries)
             assert got == keys(entries)[: len(got)]
     assert errors < len(content)
+
+
+def test_records_that_a_running_member_appends_during_a_read_are_no_corruption() -> None:
+    disk = SimDisk()
+    wal = new_wal(disk, 1 << 16)
+    reader = RecordReader([disk.open(tail_path(disk), read_only=True)])
+    reader.next()
+    for index in range(1, 5):
+        wal.save(HardState(1, 9, index - 1), [entry(index)])
+        wal.sync()
+    assert ENTRY not in list(iter(reader.next, END))
 
 
 def test_last_record_with_a_lost_sector_is_discarded() -> None:
