@@ -31,7 +31,8 @@ class FullDiskStart:
         self.startup = Startup(loop, self.disk, NullLog(), config, options, None)  # type: ignore[arg-type]
         self.startup.begin()
         cluster = SimpleNamespace(cluster_id=7, members={1: None}, member=lambda _: None)
-        self.startup.started(SimpleNamespace(cluster=cluster, member_id=1, first_peers={}))  # type: ignore[arg-type]
+        node = SimpleNamespace(raft=SimpleNamespace(log=SimpleNamespace(committed=0)))
+        self.startup.started(SimpleNamespace(cluster=cluster, member_id=1, first_peers={}, node=node))
 
     def report(self) -> None:
         self.events.append(load_state(self.disk, "/d"))
