@@ -215,6 +215,10 @@ TIMEOUT_DUE_TO_LEADER_FAIL: Final = _etcd(UNAVAILABLE, "request timed out, possi
 TIMEOUT_DUE_TO_CONNECTION_LOST: Final = _etcd(UNAVAILABLE, "request timed out, possibly due to connection lost")
 UNHEALTHY: Final = _etcd(UNAVAILABLE, "unhealthy cluster")
 
+# A proposal that no leader accepted fails as if the client's deadline had passed (etcd: parseProposeCtxErr). Any proxy
+# may send that status for an applied write, so this object gets a trailer that tells them apart (`wire.grpc`).
+NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
+
 CORRUPT: Final = _etcd(DATA_LOSS, "corrupt cluster")
 
 UNKNOWN_METHOD: Final = _etcd(UNKNOWN, "unknown method")

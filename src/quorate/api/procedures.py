@@ -143,9 +143,9 @@ def counted(server: Server, call: ServerCall, request: Message, procedure: Proce
 
 def as_client_error(error: RpcError) -> RpcError:
     """Return the error as the client of a Lock or Election call sees it."""
-    if error.code in (errors.CANCELED, errors.DEADLINE_EXCEEDED, errors.UNKNOWN):
-        return error
-    return RpcError(errors.UNKNOWN, error.text)
+    # Always a new error: `NEVER_PROPOSED` promises that the call had no effect, but an earlier step may have had one.
+    keeps_code = error.code in (errors.CANCELED, errors.DEADLINE_EXCEEDED)
+    return RpcError(error.code if keeps_code else errors.UNKNOWN, error.text)
 
 
 class Detached(OnBehalf):

@@ -112,8 +112,8 @@ class Retry:
             or error.text in (errors.NOT_READY.text, errors.NOT_READY_GO.text)
             or error.text.startswith(errors.WAITING)
             or (self._read and error.code == errors.UNAVAILABLE)
-            # Well before the deadline, this is the server's own timeout: it found no leader, and did nothing.
-            or (error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S)
+            # Well before the deadline, this is the timeout of the server or a proxy. A write may have been applied.
+            or (self._read and error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S)
             or self._picker.learner_refused(error, endpoint)
         ):
             return error, FAIL_OVER

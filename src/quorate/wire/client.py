@@ -217,6 +217,9 @@ class ClientCall(GrpcStream):
             self.finish(self._http_error(), fields)
         elif int(code) == 0:
             self.finish(grpc.TRUNCATED if cut else None, fields)
+        elif grpc.NOT_PROPOSED in found:
+            self.unprocessed = True
+            self.finish(errors.NEVER_PROPOSED.with_traceback(None), fields)
         else:
             self.finish(RpcError(int(code), grpc.decode_text(found.get(b"grpc-message", b""))), fields)
 

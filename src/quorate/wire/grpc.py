@@ -118,9 +118,14 @@ OK_TRAILERS_PREFIX: Final = frames.frame_prefix(frames.HEADERS, frames.END_BOTH,
 TRAILERS_MEMO_COUNT: Final = 256
 _trailers_memo: dict[tuple[int, str], bytes] = {}
 
+NOT_PROPOSED: Final = b"quorate-not-proposed"  # a trailer: the write has no effect, so the client may send it again
+_NOT_PROPOSED_TRAILERS: Final = encode_fields([*status_fields(errors.NEVER_PROPOSED), (NOT_PROPOSED, b"true")])
+
 
 def trailers_block(error: RpcError) -> bytes:
     """Return the header block for a status. Recent blocks are cached."""
+    if error is errors.NEVER_PROPOSED:
+        return _NOT_PROPOSED_TRAILERS
     key = (error.code, error.text)
     block = _trailers_memo.get(key)
     if block is None:

@@ -1,8 +1,8 @@
-"""The client retries calls that the server has certainly not executed.
+"""The client and etcdctl repeat a write only if the server has certainly not executed it.
 
 The tests cover two such cases. In the first, the server rejects a call because the auth revision has changed, and the
-client has no token to refresh (as with certificate authentication). In the second, a server without a leader returns
-DeadlineExceeded before the caller's own deadline has passed.
+client has no token to refresh (as with certificate authentication). In the second, a member without a leader returns
+DeadlineExceeded before the caller's own deadline, and marks the write as never proposed.
 """
 
 import asyncio
@@ -13,19 +13,20 @@ import grpc
 import pytest
 
 from quorate import errors
-from quorate.client import Client
+from quorate.client import BlockingClient, Client, DeadlineError
 from quorate.proto import rpc_pb2 as pb
 from tests.support.oracle import QUORATE_ETCDCTL, run
 
 REFUSALS = 4
-USERS_CHANGED = (grpc.StatusCode.INVALID_ARGUMENT, errors.AUTH_OLD_REVISION.text)
-NO_LEADER = (grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
+USERS_CHANGED = (grpc.StatusCode.INVALID_ARGUMENT, errors.AUTH_OLD_REVISION.text, ())
+NO_LEADER = (grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded", (("quorate-not-proposed", "true"),))
+PROXY_TIMEOUT = (grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded", ())
 
 
 class Puts(grpc.GenericRpcHandler):
     """A fake gRPC server that rejects the first REFUSALS put requests, and accepts later ones."""
 
-    def __init__(self, refusal: tuple[grpc.StatusCode, str]) -> None:
+    def __init__(self, refusal: tuple) -> None:
         self.calls = 0
         self._refusal = refusal
 
@@ -37,7 +38,9 @@ class Puts(grpc.GenericRpcHandler):
     def _put(self, _: pb.PutRequest, context: grpc.ServicerContext) -> pb.PutResponse:
         self.calls += 1
         if self.calls <= REFUSALS:
-            context.abort(*self._refusal)
+            code, text, trailers = self._refusal
+            context.set_trailing_metadata(trailers)
+            context.abort(code, text)
         return pb.PutResponse()
 
 
@@ -67,3 +70,13 @@ def test_etcdctl_retries_put_that_server_did_not_execute(server: tuple[Puts, str
     done = run(*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
     assert (done.returncode, done.stdout) == (0, "OK\n"), done.stderr
     assert puts.calls == REFUSALS + 1
+
+
+@pytest.mark.parametrize("server", [PROXY_TIMEOUT], indirect=True)
+def test_write_is_not_repeated_after_an_unmarked_timeout(server: tuple[Puts, str]) -> None:
+    puts, endpoint = server
+    with BlockingClient(endpoint, timeout_s=30) as client, pytest.raises(DeadlineError) as caught:
+        client.put("k", "v")
+    assert (caught.value.maybe_applied, puts.calls) == (True, 1)
+    done = run(*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "--command-timeout=30s", "put", "k", "v")
+    assert (done.returncode, puts.calls) == (1, 2), done.stderr

@@ -55,7 +55,7 @@ def test_backoff_doubles_up_to_one_second() -> None:
     ("error", "left_s", "read_step", "write_step"),
     [
         (UNAVAILABLE, 5, FAIL_OVER, FAIL),
-        (DEADLINE, 5, FAIL_OVER, FAIL_OVER),
+        (DEADLINE, 5, FAIL_OVER, FAIL),
         (DEADLINE, 0.1, FAIL, FAIL),
         (LEARNER, 5, FAIL_OVER, FAIL_OVER),
         (errors.AUTH_OLD_REVISION, 5, RESEND, RESEND),

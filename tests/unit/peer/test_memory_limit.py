@@ -4,11 +4,10 @@ from functools import partial
 
 import pytest
 
-from quorate.errors import TOO_MANY_REQUESTS
+from quorate.errors import NEVER_PROPOSED, TOO_MANY_REQUESTS
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.sched.memory_limit import POOL
 from quorate.sched.thresholds import thresholds
-from quorate.server.apply.proposals import NEVER_PROPOSED
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.peer_cluster import NAMES, PeerCluster
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorate import errors
 from quorate.base.start_error import StartError
-from quorate.errors import RpcError
+from quorate.errors import NEVER_PROPOSED, RpcError
 from quorate.interfaces import Completion, File, NullLog
 from quorate.membership.version import V3_7
 from quorate.ops.offline.database import check_database
@@ -36,7 +36,6 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.raft.types import NO_LIMIT, HardState, Snapshot
 from quorate.sched.thresholds import thresholds
-from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.boot.bootstrap import Bootstrap
 from quorate.server.consensus.read_index import Read
 from quorate.server.shared.config import ServerConfig

@@ -6,6 +6,7 @@ import pytest
 
 from quorate import errors
 from quorate.sched.limits import COMPRESSED_BYTES
+from quorate.wire import grpc
 from tests.support.wire import SECOND
 from tests.unit.wire.peer import Peer, messages
 
@@ -92,3 +93,9 @@ def test_queued_call_is_not_executed_after_its_deadline():
     assert (peer.status(late), peer.status(timely)) == (EXPIRED, (0, ""))
     assert len(peer.server.service.calls) == 1
     assert peer.server.stats.requests.used == 0
+
+
+def test_only_a_write_that_was_never_proposed_is_marked() -> None:
+    assert grpc.NOT_PROPOSED in grpc.trailers_block(errors.NEVER_PROPOSED)
+    assert grpc.NOT_PROPOSED not in grpc.trailers_block(grpc.DEADLINE)
+    assert grpc.status_fields(errors.NEVER_PROPOSED) == grpc.status_fields(grpc.DEADLINE)

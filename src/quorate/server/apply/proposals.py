@@ -22,10 +22,9 @@ A proposal is repeated only with proof that its latest attempt is lost, so it is
 """
 
 from collections.abc import Callable
-from typing import Final
 
 from quorate.auth.store import NOBODY, AuthInfo
-from quorate.errors import DEADLINE_EXCEEDED, LEADER_CHANGED, RpcError
+from quorate.errors import LEADER_CHANGED, NEVER_PROPOSED, RpcError
 from quorate.interfaces import Completion, Loop
 from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
@@ -38,9 +37,6 @@ from quorate.server.audit.origin import Origin, Origins
 from quorate.server.shared.entry import ALARM, RequestIds, entry_data
 from quorate.server.shared.stats import ServerStats
 from quorate.server.shared.timeouts import Ticks
-
-# A proposal that no leader accepted fails as if the client's deadline had passed (etcd: parseProposeCtxErr).
-NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
 
 
 class Proposals:

@@ -25,7 +25,6 @@ from quorate.membership.member import (
 from quorate.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, ConfChange
 from quorate.server.apply.applier import Applier
-from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.consensus.leader_requests import Counts, LeaderRequest, LeaderRequests
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
@@ -183,7 +182,7 @@ class Members:
 
         def propose() -> None:
             if is_canceled():
-                then(NEVER_PROPOSED)
+                then(errors.NEVER_PROPOSED)
             else:
                 self._promote(member_id, then)
 
@@ -202,7 +201,7 @@ class Members:
             if not is_canceled():
                 self._transport.promote_member(leader_id, member_id, token, limit_ns, answered)
             elif counts(True):
-                then(NEVER_PROPOSED)
+                then(errors.NEVER_PROPOSED)
 
         self._leader_requests.ask(LeaderRequest(here, there, then))
 
