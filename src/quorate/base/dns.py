@@ -90,10 +90,10 @@ class Names:
         """Return the addresses of a host, IPv4 first. Raises LookupFailedError if it has none."""
         if (literal := parse_address(host)) is not None:
             return [str(literal)]
-        if self.nameserver and host.rstrip(".") != "localhost":
+        if self.nameserver and host.removesuffix(".") != "localhost":
             return self._query_addresses(host)
         try:
-            found = socket.getaddrinfo(host.rstrip("."), None, type=socket.SOCK_STREAM)
+            found = socket.getaddrinfo(lookup_name(host), None, type=socket.SOCK_STREAM)
         except OSError as error:
             raise lookup_failed(host, error) from None
         found.sort(key=lambda each: each[0] != socket.AF_INET)
@@ -176,13 +176,28 @@ def _is_valid(name: str) -> bool:
     return True
 
 
-def _names_in_hosts_file(address: Address) -> list[str]:
+def lookup_name(host: str) -> str:
+    """Return the name to give to the system's resolver.
+
+    A final dot keeps the search domains out, so it stays, unless the hosts file has the name: libc would not find it.
+    """
+    name = host.removesuffix(".")
+    if name == host or name == "localhost":
+        return name
+    return name if any(name.lower() == each.lower() for words in _hosts_file() for each in words[1:]) else host
+
+
+def _hosts_file() -> list[list[str]]:
+    """Return the words of each line: an address, and its names."""
     try:
         with open(HOSTS_FILE, errors="replace") as file:
-            lines = [line.partition("#")[0].split() for line in file]
+            return [words for line in file if (words := line.partition("#")[0].split())]
     except OSError:
         return []
-    return [name for words in lines if words and parse_address(words[0]) == address for name in words[1:]]
+
+
+def _names_in_hosts_file(address: Address) -> list[str]:
+    return [name for words in _hosts_file() if parse_address(words[0]) == address for name in words[1:]]
 
 
 def initial_members(

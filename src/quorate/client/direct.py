@@ -146,7 +146,7 @@ def _open(target: Target, tls: TlsOptions | None, timeout_s: float) -> _socket.s
     full = socket.socket(fileno=sock.detach())
     full.settimeout(timeout_s)
     options = tls if tls is not None else TlsOptions()
-    return target.tls_context(options).wrap_socket(full, server_hostname=options.server_name or target.tls_name)
+    return target.tls_context(options).wrap_socket(full, server_hostname=options.server_name or target.full_host)
 
 
 def _plain(host: str) -> str | bytes:
@@ -157,12 +157,12 @@ def _plain(host: str) -> str | bytes:
 def _connected(target: Target, timeout_s: float) -> _socket.socket:
     """Return a socket connected to the first reachable address of the target."""
     if (proxy := target.proxy()) is not None:
-        tunnel = proxy.connect((target.host, target.dialled_port()), timeout_s)
+        tunnel = proxy.connect((target.full_host, target.dialled_port()), timeout_s)
         tunnel.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
         return tunnel
     addresses: list[tuple[int, str | tuple[object, ...]]] = [(_socket.AF_UNIX, target.path)]
     if not target.path:
-        found = _socket.getaddrinfo(_plain(target.host), target.dialled_port(), type=_socket.SOCK_STREAM)
+        found = _socket.getaddrinfo(_plain(target.lookup_name()), target.dialled_port(), type=_socket.SOCK_STREAM)
         addresses = [(family, address) for family, _, _, _, address in found]
     problem: OSError | None = None
     for family, address in addresses:

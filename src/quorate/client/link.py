@@ -167,7 +167,7 @@ async def _addresses(target: Target) -> list[str]:
         ipaddress.ip_address(target.host)
     except ValueError:
         try:
-            return await _resolve(target.host)
+            return await _resolve(target.lookup_name())
         except UnicodeError:
             raise OSError(f"lookup {target.host}: no such host") from None
     return [target.host]
@@ -191,13 +191,13 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     if target.tls:
         options = tls if tls is not None else TlsOptions()
         context = target.tls_context(options)
-        name = options.server_name or target.tls_name
+        name = options.server_name or target.full_host
     if target.dial is not None:
         await loop.create_unix_connection(lambda: link, sock=target.dial(), ssl=context, server_hostname=name)
     elif target.path:
         await loop.create_unix_connection(lambda: link, target.path, ssl=context, server_hostname=name)
     elif (proxy := target.proxy()) is not None:
-        open_tunnel = partial(proxy.connect_async, (target.host, target.dialled_port()))
+        open_tunnel = partial(proxy.connect_async, (target.full_host, target.dialled_port()))
         try:
             tunnel = await open_tunnel()
         except RuntimeError:  # see `_resolve`

@@ -83,9 +83,8 @@ class Target:
 
     def __init__(self, name: str, host: str, port: int, path: str, tls: bool) -> None:
         self.name = name
-        # A trailing dot, as in SRV records, is unknown to /etc/hosts, but a certificate may hold the name with it.
         self.host = host.removesuffix(".")
-        self.tls_name = host or "localhost"
+        self.full_host = host or "localhost"  # with any final dot, which resolvers and certificates need
         self.port = port
         self.path = path
         self.tls = tls
@@ -119,6 +118,14 @@ class Target:
         if self.first is not None and not self.first.path and self.first.proxy() is None:
             return None
         return grpc_proxy_for(self.host, self.port)
+
+    def lookup_name(self) -> str:
+        """Return the name to give to the system's resolver."""
+        if not self.full_host.endswith("."):  # saves etcdctl the time of the import
+            return self.full_host
+        from quorate.base.dns import lookup_name
+
+        return lookup_name(self.full_host)
 
     def dialled_port(self) -> int:
         """Return the port to connect to. Raises OSError for a number that is too large; members may advertise one."""

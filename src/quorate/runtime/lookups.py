@@ -15,7 +15,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from quorate.base.addresses import parse_address
-from quorate.base.dns import LookupFailedError, Names, lookup_failed
+from quorate.base.dns import LookupFailedError, Names, lookup_failed, lookup_name
 
 Query = Callable[[str], list[str]]
 Outcome = list[str] | Exception
@@ -73,7 +73,7 @@ class Lookups:
 
 
 def _forward(name: str) -> list[str]:
-    return [str(each[4][0]) for each in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+    return [str(each[4][0]) for each in socket.getaddrinfo(lookup_name(name), None, type=socket.SOCK_STREAM)]
 
 
 def _reverse_first(address: str) -> list[str]:

@@ -1,5 +1,8 @@
 """SRV and address lookups against a name server on loopback."""
 
+import asyncio
+import os
+import socket
 from unittest.mock import Mock
 
 import dns.resolver
@@ -7,6 +10,9 @@ import pytest
 
 from quorate.base.dns import LookupFailedError, Names, Service, initial_members, service_of
 from quorate.cli.srv import look_up
+from quorate.client.direct import _connected
+from quorate.client.link import _addresses
+from quorate.client.target import parse_target
 from tests.support.fakes.dns_server import dns_server
 
 A = ("m1.a.test", "A")
@@ -140,3 +146,30 @@ def test_query_has_the_options_of_resolv_conf(options, tcp, timeout_s, total_s, 
     monkeypatch.setattr("quorate.base.dns.RESOLV_CONF", tmp_path / "resolv.conf")
     monkeypatch.setattr(dns.resolver.Resolver, "resolve", resolve)
     assert Names("").services("x", "a.test") == []
+
+
+@pytest.mark.parametrize(
+    ("host", "asked"),
+    [
+        ("db.a.test.", "db.a.test."),
+        ("db.a.test", "db.a.test"),
+        ("listed.a.test.", "listed.a.test"),
+        ("localhost.", "localhost"),
+    ],
+)
+def test_a_final_dot_reaches_the_resolver_unless_the_hosts_file_has_the_name(
+    monkeypatch, tmp_path, host, asked
+) -> None:
+    (tmp_path / "hosts").write_text("127.0.0.8 first.test Listed.a.test # db.a.test\n")
+    monkeypatch.setattr("quorate.base.dns.HOSTS_FILE", str(tmp_path / "hosts"))
+    resolver = Mock(side_effect=socket.gaierror(socket.EAI_NONAME, "not found"))
+    monkeypatch.setattr("socket.getaddrinfo", resolver)
+    monkeypatch.setattr("_socket.getaddrinfo", resolver)
+    monkeypatch.setenv("NO_PROXY", "*")
+    with pytest.raises(LookupFailedError):
+        Names("").addresses(host)
+    with pytest.raises(socket.gaierror):
+        _connected(parse_target(f"{host}:1", False), 1)
+    with pytest.raises(socket.gaierror):
+        asyncio.run(_addresses(parse_target(f"{host}:1", False)))
+    assert {os.fsdecode(call.args[0]) for call in resolver.call_args_list} == {asked}

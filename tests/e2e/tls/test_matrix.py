@@ -195,7 +195,7 @@ class Peer:
 
 def dial_as_client(context: ssl.SSLContext, host: str, peer: Peer) -> None:
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    connection = context.wrap_bio(incoming, outgoing, server_hostname=parse_target(f"{host}:1", True).tls_name)
+    connection = context.wrap_bio(incoming, outgoing, server_hostname=parse_target(f"{host}:1", True).full_host)
     for _ in range(3):
         with suppress(ssl.SSLWantReadError):
             return connection.do_handshake()

@@ -26,10 +26,11 @@ async def connect(
     if target.path:
         return await asyncio.open_unix_connection(target.path, ssl=context, server_hostname=name)
     if (proxy := target.proxy()) is not None:  # the same route as gRPC, so that both work or fail together
-        tunnel = await proxy.connect_async((target.host, target.dialled_port()))
+        tunnel = await proxy.connect_async((target.full_host, target.dialled_port()))
         return await asyncio.open_connection(sock=tunnel, ssl=context, server_hostname=name)
+    address = target.lookup_name(), target.dialled_port()
     try:
-        return await asyncio.open_connection(target.host, target.dialled_port(), ssl=context, server_hostname=name)
+        return await asyncio.open_connection(*address, ssl=context, server_hostname=name)
     except UnicodeError:
         raise OSError(f"lookup {target.host}: no such host") from None
 
@@ -94,7 +95,7 @@ async def _probe_handshake(target: Target) -> PortProbe:
         context = TlsOptions(skip_verify=True).context()
         context.set_alpn_protocols(["http/1.1"])
         async with asyncio.timeout(TLS_TIMEOUT_S):
-            reader, writer = await connect(target, context, target.tls_name)
+            reader, writer = await connect(target, context, target.full_host)
             shown = server_chain(writer)
             writer.write(b"GET /version HTTP/1.0\r\n\r\n")
             return PortProbe(Validity.of_der(shown), bool(await reader.read(1)))

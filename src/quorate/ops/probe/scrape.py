@@ -63,7 +63,7 @@ async def scrape(target: Target, tls: TlsOptions | None, path: str = "/metrics")
     if target.tls:
         context = target.tls_context(tls or TlsOptions())
         context.set_alpn_protocols(["http/1.1"])
-    name = ((tls and tls.server_name) or target.tls_name) if target.tls else None
+    name = ((tls and tls.server_name) or target.full_host) if target.tls else None
     reader, writer = await connect(target, context, name)
     try:
         # With HTTP/1.0 the body is not chunked, and ends when the connection closes.

@@ -73,8 +73,7 @@ def _check(flags: Context) -> None:
 def _settings(flags: Context, log: ZapLog) -> ProxySettings:
     domain, ca_file = flags.text("discovery-srv"), flags.text("cacert")
     insecure, name = flags.on("insecure-discovery"), flags.text("discovery-srv-name")
-    found = discover(log, domain, ca_file, insecure, name)
-    endpoints = [each.url.replace(each.service.target, each.service.target.rstrip(".")) for each in found]
+    endpoints = [each.url for each in discover(log, domain, ca_file, insecure, name)]
     return ProxySettings(
         endpoints=endpoints or flags.strings("endpoints"),
         listen_addr=flags.text("listen-addr"),

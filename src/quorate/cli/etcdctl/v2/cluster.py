@@ -10,7 +10,7 @@ import time
 from urllib.parse import urlsplit
 
 from quorate import errors
-from quorate.base.dns import join_host_port
+from quorate.base.dns import join_host_port, lookup_name
 from quorate.base.http_proxy import grpc_proxy_for
 from quorate.cli.etcdctl.connect import PREFIX, discovered
 from quorate.cli.etcdctl.session import CallError, Session, connect_text, handshake_text
@@ -97,6 +97,8 @@ class Cluster:
                     problems.append(f"client: etcd member {endpoint} has no leader")
                 else:
                     problems.append(f"client: endpoint {endpoint} exceeded header timeout")
+                    if not method.read:  # it may have been applied
+                        break
             if until_s is not None and time.monotonic() > until_s:
                 break
         raise UnavailableError(problems, reached)
@@ -122,14 +124,16 @@ class Cluster:
 
 def open_socket(address: tuple[str, int], timeout_s: float | None, _source: object = None) -> socket.socket:
     """Connect by the same route as gRPC: directly, or through HTTPS_PROXY. Raises OSError."""
-    proxy = grpc_proxy_for(*address)
-    return socket.create_connection(address, timeout_s) if proxy is None else proxy.connect(address, timeout_s)
+    host, port = address
+    if (proxy := grpc_proxy_for(host.removesuffix("."), port)) is not None:
+        return proxy.connect(address, timeout_s)
+    return socket.create_connection((lookup_name(host), port), timeout_s)
 
 
 def host_port(endpoint: str) -> tuple[str, int]:
     """Return the host and port of an http or https URL."""
     parts = urlsplit(endpoint)
-    return (parts.hostname or "").removesuffix("."), parts.port or PORTS.get(parts.scheme, 80)
+    return parts.hostname or "", parts.port or PORTS.get(parts.scheme, 80)
 
 
 def dial_text(url: str, error: OSError) -> str:
