@@ -53,17 +53,27 @@ def test_import_changes_the_prefix_skips_leases_and_deletes_nothing(member: Memb
 
     plan = json.loads(succeeds(*command, "--dry-run", "-w", "json"))["plan"]
     assert (plan.pop("unchanged"), plan.pop("overwrite")["count"], plan.pop("made_binary")["count"]) == (1, 2, 0)
-    single = ("create", "emptied", "leased_in_file", "leased_in_cluster", "outside_prefix")
+    single = ("create", "emptied", "leased_in_file", "leased_in_cluster", "leased_different", "outside_prefix")
     assert {name: keys["count"] for name, keys in plan.items()} == dict.fromkeys(single, 1)
     assert content(client) == before
 
-    output = succeeds(*command, "--yes")
-    assert "Created 1 key and overwrote 2." in output
+    done = quorate(*command, "--yes")
+    assert (done.returncode, "Created 1 key and overwrote 2." in (output := done.stdout)) == (1, True)
     written = {b"/b/changed": (b"new", 0), b"/b/empty": (b"", 0), b"/b/\0\xff/a/": (b"\xfe\0", 0)}
     assert content(client) == before | written
-    assert "Nothing to do: 4 keys unchanged." in succeeds(*command)
+    assert "Keep 4 keys unchanged." in quorate(*command).stdout
     revert(output)
     assert content(client) == before
+
+
+def test_import_fails_while_a_key_with_a_lease_differs(member: Member, client, file: Path) -> None:
+    lease = client.lease_grant(600).ID
+    client.put("mode", "maintenance", lease=lease)
+    save(file, {"mode": "live"})
+    assert [quorate(*load(member, file, flag)).returncode for flag in ("--diff", "--yes", "--dry-run")] == [6, 1, 0]
+    assert "differs from the file in 1 key with a lease, such as mode;" in fails(*load(member, file, "--yes"))
+    client.put("mode", "live", lease=lease)
+    assert [quorate(*load(member, file, flag)).returncode for flag in ("--diff", "--yes")] == [0, 0]
 
 
 def test_revert_command_does_not_act_on_another_cluster(member: Member, client, file: Path) -> None:

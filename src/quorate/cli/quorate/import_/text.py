@@ -24,6 +24,7 @@ def import_report(plan: ImportPlan, export: Export, path: str, endpoints: Sequen
         ("made_binary", "Of those, replace the text of {} with binary data (check its base64)", plan.made_binary),
         ("leased_in_file", "Skip {} with a lease in the file", export.leased),
         ("leased_in_cluster", "Skip {} with a lease in the cluster", plan.leased),
+        ("leased_different", "Of those, leave {} with a value that differs from the file", plan.leased_different),
         ("outside_prefix", "Skip {} outside --source-prefix", export.outside),
     ]
     if plan.delete_under:
@@ -36,8 +37,11 @@ def import_report(plan: ImportPlan, export: Export, path: str, endpoints: Sequen
             lines += listed(title, shown[name], keys.count)
         elif keys.count:
             lines += listed(title, keys, NAMED_KEYS if name == "delete" else SAMPLES)
+    shortfall = _shortfall(plan.leased_different)
     if export.values or export.leased.count:
-        lines.append(f"{'Keep' if plan.count else 'Nothing to do:'} {plural(plan.unchanged, 'key')} unchanged.")
+        lines.append(
+            f"{'Keep' if plan.count or shortfall else 'Nothing to do:'} {plural(plan.unchanged, 'key')} unchanged."
+        )
     else:
         lines.append("Nothing to do: the file has no keys. Check the prefix that was exported.")
     warnings = _narrower_file(plan, export)
@@ -51,7 +55,17 @@ def import_report(plan: ImportPlan, export: Export, path: str, endpoints: Sequen
     fields = {**groups_json({name: keys for name, _, keys in groups}), "unchanged": plan.unchanged}
     actions = {action: name for action, name in _NAMES.items() if action != DELETE or plan.delete_under}
     summary = "Created {}, overwrote {} and deleted {}." if plan.delete_under else "Created {} and overwrote {}."
-    return Report(lines, {"plan": fields}, warnings, actions, summary)
+    return Report(lines, {"plan": fields}, warnings, actions, summary, shortfall)
+
+
+def _shortfall(different: Keys) -> str:
+    if not different.count:
+        return ""
+    return (
+        f"the cluster still differs from the file in {plural(different.count, 'key')} with a lease, such as "
+        f"{show_key(different.named[0])}; remove such keys from the file, or stop their owner, delete them, and "
+        "import again"
+    )
 
 
 def _all_changes(plan: ImportPlan) -> dict[str, Keys]:

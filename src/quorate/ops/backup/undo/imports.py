@@ -37,6 +37,7 @@ class ImportPlan(Plan):
         super().__init__(_scope_of(export, delete_under), scratch)
         self.delete_under = delete_under
         self.leased = Keys()
+        self.leased_different = Keys()  # of `leased`; their value is not the file's
         self.leased_missing = Keys()  # the file lacks them, but they stay
         self.emptied = Keys()  # overwritten with an empty value
         self.made_binary = Keys()  # a word such as "true" is valid base64, so an edit can cause this by mistake
@@ -64,6 +65,8 @@ class ImportPlan(Plan):
     async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
         if now is not None and now.lease:
             self.leased.add(now.key)
+            if now.value != old[1]:
+                self.leased_different.add(now.key)
             return
         if now is not None and now.value and not old[1]:
             self.emptied.add(now.key)
