@@ -1,5 +1,6 @@
 """`quorate export`, and `quorate import --delete-missing` with its revert, on Quorate and on upstream etcd."""
 
+import errno
 import json
 import os
 import random
@@ -9,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from quorate.cli.quorate.commands import ROOT
+from quorate.cli.quorate.main import Quorate
 from quorate.ops.keys.map_writer import END_MARKER
 from quorate.ops.keys.paging import Pager
 from tests.e2e.backup.exports import export as export_json
 from tests.e2e.backup.exports import load, random_bytes, revert
 from tests.e2e.backup.harness import fails, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
+from tests.support import in_process
 from tests.support.oracle import QUORATE, Member, environment
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -93,6 +97,38 @@ def test_export_of_an_earlier_time(member: Member, client) -> None:
         time.sleep(0.2)
     client.put("a", "later")
     assert "a: earlier" in succeeds(*command)
+
+
+@pytest.mark.parametrize("member", ["upstream"], indirect=True)
+def test_export_makes_only_a_regular_file_private(member: Member, client, file: Path, monkeypatch, capsys) -> None:
+    fill(client, ["a"])
+    os.mkfifo(fifo := file.with_name("fifo"))
+    for path, mode in ((file, 0o600), (fifo, 0o664)):
+        with open(os.open(path, os.O_RDWR | os.O_CREAT), "wb") as output:
+            path.chmod(0o664)
+            command = [*QUORATE, *export(member, "a")]
+            subprocess.run(command, stdout=output, stderr=subprocess.DEVNULL, env=environment(), timeout=60, check=True)
+        assert path.stat().st_mode & 0o777 == mode
+
+    def refuse(*_: int) -> None:
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    file.chmod(0o664)
+    with file.open("w") as output, monkeypatch.context() as patch:
+        patch.setattr(os, "fchmod", refuse)
+        patch.setattr("sys.stdout", output)
+        Quorate(ROOT).run(list(export(member, "a")))
+    assert ("a: old" in file.read_text(), "other users may read the export" in capsys.readouterr().err) == (True, True)
+
+
+@pytest.mark.parametrize("member", ["upstream"], indirect=True)
+def test_output_format_is_refused_as_a_flag_but_not_in_the_environment(member: Member, client) -> None:
+    revision = client.put("a", "1").header.revision
+    for form, *words in (("json", "export", "a"), ("json", "history", "a", f"--diff={revision}"), ("table", "du")):
+        words += [f"--endpoints={member.endpoint}", "--command-timeout=30s"]
+        done = in_process.quorate(*words, env={"ETCDCTL_WRITE_OUT": form})
+        assert (done.returncode, done.stdout) == (0, succeeds(*words))
+        assert form in fails("-w", form, *words).lower()
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs /dev/full")

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import stat
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -36,7 +37,7 @@ def run(context: Context) -> None:
     if not selection.key and not selection.prefixes:
         raise bad_args("export needs --prefix=PREFIX, a key that is not empty, or --all-keys")
     context.prepare()
-    if context.text("write-out") not in ("simple", "yaml"):
+    if "write-out" in context.changed and context.text("write-out") not in ("simple", "yaml"):
         raise ExitError(BAD_FEATURE, "export writes only YAML; for JSON, use `etcdctl get --prefix PREFIX -w json`")
     key, is_prefix = encode(selection.key or selection.prefixes[0]), not selection.key
     if "from" in context.changed:
@@ -131,8 +132,20 @@ def _output() -> Iterator[BinaryIO]:
         return
     try:
         with open(number, "wb", closefd=False) as file:
+            _make_private(number)
             yield file
     except BrokenPipeError, EtcdError:  # a DeadlineError is an OSError too
         raise
     except OSError as error:
         raise ExitError(ERROR, f"cannot write the export: {errors.reason_of(error)}") from None
+
+
+def _make_private(descriptor: int) -> None:
+    """Give a regular file mode 0600. The shell has created it, usually readable by all users."""
+    mode = os.fstat(descriptor).st_mode
+    if stat.S_ISREG(mode):
+        try:
+            os.fchmod(descriptor, 0o600)
+        except OSError as error:
+            if mode & (stat.S_IRGRP | stat.S_IROTH):
+                warn(f"other users may read the export, because its mode cannot be set: {errors.reason_of(error)}")
