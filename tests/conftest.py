@@ -74,7 +74,7 @@ def member(request: pytest.FixtureRequest) -> Iterator[Member]:
 def client(member: Member) -> Iterator[BlockingClient]:
     """Provide a gRPC client for the `member` fixture, after deleting all of the member's keys."""
     with BlockingClient(member.endpoint) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         yield client
 
 

@@ -41,7 +41,7 @@ windows_only = pytest.mark.skipif(sys.platform != "win32", reason="needs Windows
 @pytest.fixture
 def client() -> Iterator[BlockingClient]:
     with BlockingClient(PLAIN, timeout_s=LIMIT_S) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         yield client
 
 

@@ -9,7 +9,7 @@ from quorate.client import methods
 from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError
 from quorate.client.ops import Order, Target, range_request
-from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, span
+from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, deleted_span, span
 from quorate.client.scan import Scan
 from quorate.client.watch import Watcher
 from quorate.errors import UNIMPLEMENTED
@@ -157,8 +157,14 @@ class KeyClient:
         prev_kv: bool | None = False,
         timeout_s: float | None = None,
     ) -> pb.DeleteRangeResponse:
-        """Delete a key, a range or a prefix, selected as for `range`. With `prev_kv`, return the deleted pairs."""
-        start, range_end = span(key, end, prefix, from_key)
+        """Delete a key, a range or a prefix, selected as for `range`. With `prev_kv`, return the deleted pairs.
+
+        Raises `ValueError` for an empty prefix. To delete all keys, use `delete("", from_key=True)`.
+        """
+        if from_key:
+            start, range_end = span(key, end, prefix, from_key)
+        else:
+            start, range_end = deleted_span(key, end, prefix, 'delete("", from_key=True)')
         request = pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv)
         return self._written(request, await self.channel.unary(methods.DELETE_RANGE, request, timeout_s))
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import Any, Literal
 
 from quorate.base.arguments import checked
-from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, span
+from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, deleted_span, span
 from quorate.proto import rpc_pb2 as pb
 
 Operator = Literal["=", "==", "!=", ">", "<"]
@@ -69,8 +69,8 @@ def put(key: Data, value: Data, *, lease: LeaseId | None = 0, prev_kv: bool | No
 def delete(
     key: Data, end: Data | None = None, *, prefix: bool | None = False, prev_kv: bool | None = False
 ) -> pb.RequestOp:
-    """Operation: delete a key, a range or a prefix."""
-    start, range_end = span(key, end, prefix)
+    """Operation: delete a key, a range or a prefix. Raises `ValueError` for an empty prefix."""
+    start, range_end = deleted_span(key, end, prefix, r'ops.delete("\0", "\0")')
     return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv))
 
 

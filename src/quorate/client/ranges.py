@@ -44,6 +44,18 @@ def span(key: Data, end: Data | None, prefix: bool | None, from_key: bool | None
     return start or b"\0", range_end
 
 
+def deleted_span(key: Data, end: Data | None, prefix: bool | None, instead: str) -> tuple[bytes, bytes]:
+    """Like `span`, but raise ValueError for the empty prefix, which is often an unset setting.
+
+    That includes an empty key with the `prefix_end` of one, which a proxy with a namespace would accept. `instead` is
+    the call that deletes all keys deliberately.
+    """
+    start, range_end = span(key, end, prefix)
+    if not key and range_end == b"\0":
+        raise ValueError(f"cannot delete an empty prefix, because it selects all keys; if you mean that, use {instead}")
+    return start, range_end
+
+
 def prefix_end(prefix: bytes) -> bytes:
     """Return the end of the range of all keys with a prefix; b"\\0", meaning no end, when there is no greater key."""
     for at in range(len(prefix) - 1, -1, -1):

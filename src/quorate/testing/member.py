@@ -311,7 +311,7 @@ def clear(client: BlockingClient, endpoints: list[str]) -> None:
         except EtcdError as error:
             if "lease not found" not in error.text:  # it has just expired
                 raise
-    revision = client.delete("", prefix=True).header.revision
+    revision = client.delete("", from_key=True).header.revision
     for user in client.users():
         client.user_delete(user)
     for role in client.roles():

@@ -63,7 +63,7 @@ def test_put_arguments_and_size_limits_match_upstream(clients: ClientComparison)
 
 
 def fill(client: BlockingClient) -> None:
-    client.delete("", prefix=True)
+    client.delete("", from_key=True)
     for number, key in enumerate(("a", "a1", "a2", "b", "b/1", "c\xff")):
         client.put(key, f"value {number}")
 

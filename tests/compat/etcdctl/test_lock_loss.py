@@ -36,7 +36,7 @@ def member() -> Iterator[Member]:
 def client(member: Member) -> Iterator[BlockingClient]:
     with BlockingClient(member.endpoint) as client:
         yield client
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
 
 
 @pytest.fixture

@@ -51,7 +51,7 @@ class Cluster:
 
     def emptied(self) -> Cluster:
         with self.client() as client:
-            client.delete("", prefix=True)
+            client.delete("", from_key=True)
         return self
 
 

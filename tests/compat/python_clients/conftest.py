@@ -11,5 +11,5 @@ from tests.support.oracle import Member
 @pytest.fixture
 def etcd(member: Member) -> Iterator[etcd3.Etcd3Client]:
     with etcd3.client("127.0.0.1", member.client_port, timeout=20) as client:
-        client.delete_prefix("")
+        client.channel.delete("", from_key=True)
         yield client

@@ -145,6 +145,18 @@ def test_a_misspelt_option_is_a_type_error() -> None:
         etcd.get_prefix("k", limt=1)
 
 
+def test_empty_prefix_deletes_nothing(etcd: etcd3.Etcd3Client) -> None:
+    etcd.put("kept", "v")
+    build = etcd.transactions
+    with pytest.raises(ValueError, match="empty prefix"):
+        etcd.delete_prefix("")
+    with pytest.raises(ValueError, match="empty prefix"):
+        etcd.transaction([], [build.txn([], [], [build.delete("", utils.increment_last_byte(b""))])])
+    assert etcd.get("kept")[0] == b"v"
+    etcd.transaction([], [build.delete("\0", "\0")])
+    assert etcd.get("kept")[0] is None
+
+
 def test_leases_and_locks_follow_python_etcd3_api(etcd: etcd3.Etcd3Client) -> None:
     lease = etcd.lease(30)
     etcd.put("leased", "x", lease=lease)

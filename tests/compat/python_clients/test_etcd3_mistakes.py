@@ -52,9 +52,8 @@ for call in json.load(sys.stdin):
             c.disarm_alarm(alarm.member_id)
 print(json.dumps(found))
 """
-# Released extensions: the empty prefix means all keys, and a branch of a transaction may be left out.
+# Released extensions: a branch of a transaction may be left out.
 EXTENSIONS = {
-    "c.delete_prefix(x) with x=''",
     "c.transaction([], x, [put]) with x=None",
     "c.transaction([], [put], x) with x=None",
     "do(t.txn([], x, [])) with x=None",

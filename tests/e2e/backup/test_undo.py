@@ -48,7 +48,7 @@ def member(request: pytest.FixtureRequest) -> Iterator[Member]:
 @pytest.fixture
 def client(member: Member) -> Iterator[BlockingClient]:
     with BlockingClient(member.endpoint, timeout_s=30) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         yield client
 
 
@@ -272,7 +272,7 @@ def test_undo_reads_compacted_revision_from_the_backup_archive(member: Member, c
         before = content(client, "/p/")
         agent.wait(lambda history: history.head.revision == revision)
         moment = now()
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         last = fill(client, ["/p/created"])
         agent.wait(lambda history: history.head.revision == last)
     command = undo(member, "--prefix=/p/", "--yes")

@@ -13,7 +13,7 @@ def through_proxy[T](member: Member, body: Callable[[Client, Client, Proxy], Awa
         proxy = await Proxy(member.client_port).start()
         try:
             async with Client(member.endpoint) as writer, Client(proxy.endpoint) as client:
-                await writer.delete("", prefix=True)
+                await writer.delete("", from_key=True)
                 return await asyncio.wait_for(body(writer, client, proxy), 60)
         finally:
             await proxy.close()

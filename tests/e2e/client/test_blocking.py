@@ -126,7 +126,7 @@ def test_blocking_watch_can_be_closed_from_another_thread() -> None:
 @pytest.mark.process
 def test_blocking_client_supports_keys_watches_leases_transactions_and_locks(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         client.put("k", "v")
         found = client.get("k")
         assert found is not None

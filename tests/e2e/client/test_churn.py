@@ -87,7 +87,7 @@ async def churn(endpoint: str, rng: random.Random, rounds: int) -> None:
 
 def test_random_cancellations_and_reconnects_leak_nothing(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         assert client.leases() == []
     before = resources()
     started_s = time.monotonic()

@@ -23,7 +23,7 @@ def through_proxy(member: Member, body: Body, timeout_s: float = 5.0) -> None:
         proxy = await Proxy(member.client_port).start()
         try:
             async with Client(proxy.endpoint, timeout_s=timeout_s) as client:
-                await client.delete("", prefix=True)
+                await client.delete("", from_key=True)
                 await asyncio.wait_for(body(client, proxy), 30)
         finally:
             await proxy.close()

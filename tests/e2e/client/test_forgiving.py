@@ -113,7 +113,7 @@ def test_waits_return_true(client):
     "write",
     [
         lambda client: client.put("w/a", "new"),
-        lambda client: client.delete("", prefix=True),
+        lambda client: client.delete("", from_key=True),
         lambda client: client.txn(
             [ops.version("w/a", "=", 0)], [], [ops.nested([], [ops.get("x"), ops.delete("w/a")])]
         ),

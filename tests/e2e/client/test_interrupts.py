@@ -37,7 +37,7 @@ def assert_no_keys_or_leases(client: BlockingClient) -> None:
 def clear(member: Member) -> None:
     """Delete all keys and revoke all leases."""
     with BlockingClient(member.endpoint) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         for lease in client.leases():
             with suppress(EtcdError):  # the lease may have expired in the meantime
                 client.lease_revoke(lease)

@@ -23,7 +23,7 @@ LIMIT_S = 30
 def run(member: Member, body: Callable[[Client], Awaitable[None]]) -> None:
     async def main() -> None:
         async with Client(member.endpoint) as client:
-            await client.delete("", prefix=True)
+            await client.delete("", from_key=True)
             await asyncio.wait_for(body(client), LIMIT_S)
 
     asyncio.run(main())

@@ -143,7 +143,7 @@ def test_pending_wait_for_call_fails_when_mirror_is_closed(member: Member) -> No
 
 def test_blocking_mirror_loads_several_pages_and_applies_deletes(member: Member) -> None:
     with BlockingClient(member.endpoint) as client:
-        client.delete("", prefix=True)
+        client.delete("", from_key=True)
         for start in range(0, 2500, 100):  # more keys than the mirror loads in one range request
             client.txn([], [ops.put(f"m/{number:04}", "x") for number in range(start, start + 100)])
         with client.mirror("m/") as live:
@@ -157,7 +157,7 @@ def test_blocking_mirror_loads_several_pages_and_applies_deletes(member: Member)
 def test_mirror_fails_without_read_permission(member: Member) -> None:
     """Alice can mirror only the prefix that her role can read."""
     with BlockingClient(member.endpoint) as admin:
-        admin.delete("", prefix=True)
+        admin.delete("", from_key=True)
         admin.user_add("root", "pw")
         admin.user_grant_role("root", "root")
         admin.auth_enable()

@@ -221,6 +221,20 @@ def test_none_as_a_prefix_deletes_nothing(selection, client, finish):
     assert finish(client.get("key")).value == b"stored"
 
 
+@pytest.mark.parametrize("empty", ["", b""])
+@pytest.mark.parametrize("selection", [{"prefix": True}, {"end": b"\0"}])
+def test_empty_prefix_deletes_nothing_and_the_error_says_how_to_delete_all_keys(empty, selection, client, finish):
+    with pytest.raises(ValueError, match=r'empty prefix.* use delete\("", from_key=True\)'):
+        finish(client.delete(empty, **selection))
+    with pytest.raises(ValueError, match=r'empty prefix.* use ops.delete\("\\0", "\\0"\)'):
+        ops.delete(empty, **selection)
+    assert finish(client.get("key")).value == b"stored"
+    assert finish(client.delete(empty, from_key=True)).deleted
+    finish(client.put("key", "stored"))
+    assert finish(client.txn([], [ops.delete("\0", "\0")])).responses[0].response_delete_range.deleted == 1
+    finish(client.put("key", "stored"))
+
+
 @pytest.mark.parametrize("kind", [Client, BlockingClient, TlsOptions, *(getattr(testing, n) for n in testing.__all__)])
 def test_constructors_refuse_wrong_arguments(kind):
     assert list(mistakes(kind))

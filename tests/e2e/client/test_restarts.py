@@ -93,7 +93,7 @@ def check_exact(seen: Seen, expected: Seen) -> None:
 def test_watches_and_leases_survive_rolling_restarts(three: Cluster) -> None:
     async def run(blocking: BlockingClient) -> None:
         async with Client(endpoints(three)) as client, Client(endpoints(three)) as writer:
-            await writer.delete("", prefix=True)
+            await writer.delete("", from_key=True)
             lease = await client.lease(TTL_S)
             started_s = asyncio.get_running_loop().time()
             await client.put("leased", "x", lease=lease.id)

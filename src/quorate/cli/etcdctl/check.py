@@ -55,7 +55,7 @@ class Load:
         """Delete the keys, then compact and defragment if the flags ask for it."""
         context, client = self.context, self.clients[0]
         try:
-            deleted = await client.delete(self.prefix, prefix=True, timeout_s=CLEANUP_S)
+            deleted = await client.delete(self.prefix, prefix=True, from_key=not self.prefix, timeout_s=CLEANUP_S)
             if context.on("auto-compact"):
                 revision = deleted.header.revision
                 context.print(f"Compacting with revision {revision}\n")

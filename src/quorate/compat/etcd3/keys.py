@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Literal, TypedDict, Unpack, overload
 
 from quorate.client.ops import ORDERS, TARGETS
-from quorate.client.ranges import Data, as_bytes, span
+from quorate.client.ranges import Data, as_bytes, deleted_span, span
 from quorate.compat.etcd3 import transactions
 from quorate.compat.etcd3.base import BaseClient
 from quorate.compat.etcd3.leases import Lease
@@ -172,7 +172,8 @@ class KeyClient(BaseClient):
         self, key: Data, range_end: Data | None = None, prev_kv: bool = False
     ) -> pb.DeleteRangeRequest:
         end = b"" if range_end is None else as_bytes(range_end, "range_end")
-        return pb.DeleteRangeRequest(key=as_bytes(key), range_end=end, prev_kv=prev_kv)
+        start, end = deleted_span(key, end, False, r'transactions.delete("\0", "\0")')
+        return pb.DeleteRangeRequest(key=start, range_end=end, prev_kv=prev_kv)
 
     @overload
     def delete(self, key: Data, prev_kv: bool = False, return_response: Literal[False] = False) -> bool: ...
@@ -186,8 +187,9 @@ class KeyClient(BaseClient):
         return response if return_response else response.deleted >= 1
 
     def delete_prefix(self, prefix: Data) -> pb.DeleteRangeResponse:
-        """Delete all keys with a prefix."""
-        return self._call(self.kvstub.DeleteRange, self._build_delete_request(*span(prefix, None, True)))
+        """Delete all keys with a prefix. Raises ValueError if the prefix is empty."""
+        start, end = deleted_span(prefix, None, True, 'client.channel.delete("", from_key=True)')
+        return self._call(self.kvstub.DeleteRange, self._build_delete_request(start, end))
 
     def compact(self, revision: int, physical: bool = False) -> None:
         """Discard the history before `revision`. With `physical`, wait until it is removed from the database."""
