@@ -13,6 +13,7 @@ metadata:
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://NODE_ADDRESS:2379
 spec:
   hostNetwork: true
+  priority: 2000001000  # the kubelet ignores the class of a static pod, and would stop it first at a node shutdown
   priorityClassName: system-node-critical
   securityContext:
     seccompProfile:
@@ -25,6 +26,7 @@ spec:
         allowPrivilegeEscalation: false
         capabilities:
           drop: [ALL]
+          add: [DAC_OVERRIDE]  # for a data directory that etcd:etcd owns, as the CIS benchmark requires
       command:
         - etcd
         - --name=NODE_NAME

@@ -49,6 +49,12 @@ def test_static_pod_sets_only_supported_flags() -> None:
     assert_flags_are_supported(set(flags.values))
 
 
+def test_static_pod_stops_last_and_can_open_a_directory_of_the_etcd_user() -> None:
+    spec = pod()["spec"]
+    assert (spec["priorityClassName"], spec["priority"]) == ("system-node-critical", 2000001000)
+    assert spec["containers"][0]["securityContext"]["capabilities"] == {"drop": ["ALL"], "add": ["DAC_OVERRIDE"]}
+
+
 @pytest.mark.tier("ci")
 def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Path) -> None:
     for line in (DEPLOY / "container" / "Containerfile").read_text().splitlines():
