@@ -67,7 +67,7 @@ auth:
     rootPassword: ""  # the default is random, and is stored in the Secret NAME
     existingSecret: ""
     existingSecretPasswordKey: ""  # the default is etcd-root-password
-    allowNoneAuthentication: true  # if false, values that require neither a password nor a client certificate are refused
+    allowNoneAuthentication: false  # if true, accepts values that require neither a password nor a client certificate
   # JWT tokens are used if this Secret is set, or if the Secret NAME-jwt-token exists. Otherwise tokens are simple.
   token:
     enabled: true

@@ -19,6 +19,7 @@ from tests.support.waiting import until
 PASSWORD = "a: $(password) 'of' \"root\""
 CHEAP_LOGINS = "'extraEnvVars[0].name=ETCD_BCRYPT_COST,extraEnvVars[0].value=4'"
 SECURE = f"tls.existingSecret=etcd-tls,auth.rbac.existingSecret=root,{CHEAP_LOGINS}"
+OPEN = "auth.rbac.existingSecret=,auth.rbac.allowNoneAuthentication=true"
 FAST = "minReadySeconds=0"  # for tests without a rolling update
 UPGRADE = "helm upgrade etcd deploy/helm/etcd --reuse-values"
 # Upstream etcd has no automatic membership, and forms a cluster only in this state.
@@ -73,8 +74,10 @@ class Release:
         self.run(f"kubectl label --overwrite namespace $NAMESPACE pod-security.kubernetes.io/enforce={level}")
 
     def install(self, *values, wait=True, cwd=None):
-        """Install the chart, and return Helm's output."""
-        install, rollout = manual("Install")[0].splitlines()
+        """Install the chart, and return Helm's output. The release is open unless the values name a root password."""
+        _, install, rollout = manual("Install")[0].splitlines()
+        if not any("auth.rbac.existingSecret=" in each for each in values):
+            values += (OPEN,)
         if self.kind == "upstream":
             values += (NEW_CLUSTER,)
         output = self.run(" --set ".join([install, *values]), cwd=cwd)

@@ -13,8 +13,21 @@ from tests.cluster.images import NEXT_TAG
 from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
+ANONYMOUS_PUT = "kubectl exec etcd-0 -- env -u ETCDCTL_USER -u ETCDCTL_PASSWORD etcdctl put a b"
 
-def test_the_image_alone_gives_three_members_and_authentication_can_follow(release):
+
+def test_the_first_install_of_the_manual_requires_a_password(release):
+    image_alone = "helm install etcd deploy/helm/etcd --set image.repository=$REPOSITORY"
+    assert "need no credentials" in release.run(image_alone, fails=True)
+    for heading in ("Install", "Connect"):
+        output = release.run("exec 2>&1\n" + manual(heading)[0])
+        assert_sample(output.replace(release.namespace, "default"), heading, "deploy/helm.md")
+        release.wait(3)
+        release.wait_for_dns()
+    assert "user name is empty" in release.run(ANONYMOUS_PUT, fails=True)
+
+
+def test_an_open_release_has_three_members_and_authentication_can_follow(release):
     notes = release.install(wait=False)
     (check,) = printed_commands(notes)
     report = release.run(f"exec >&2\n{check}", fails=True)
@@ -22,17 +35,14 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
         assert "open-to-all" in text
         assert "code 1" in text
     members = release.wait(3)
-    connected = release.run("exec 2>&1\n" + manual("Connect")[0])
-    for heading, output in (("Install", notes + report), ("Connect", connected)):
-        assert_sample(output.replace(release.namespace, "default"), heading, "deploy/helm.md")
+    release.run(*manual("Connect"))
     assert "peer URLs would change" in release.run(f"{UPGRADE} --set tls.existingSecret=etcd-tls", fails=True)
     for value in ("nameOverride", "fullnameOverride"):
         assert "The name would change from etcd" in release.run(f"{UPGRADE} --set {value}=kv", fails=True)
 
     release.run(f"{UPGRADE} --set auth.rbac.create=true; kubectl rollout status statefulset etcd")
     password = release.secret("etcd", "etcd-root-password")
-    anonymous = "kubectl exec etcd-0 -- env -u ETCDCTL_USER -u ETCDCTL_PASSWORD etcdctl put a b"
-    assert "user name is empty" in release.run(anonymous, fails=True)
+    assert "user name is empty" in release.run(ANONYMOUS_PUT, fails=True)
     assert "differs from the password" in release.run(f"{UPGRADE} --set auth.rbac.rootPassword=other", fails=True)
     release.run("echo typed | kubectl create secret generic typed --from-file=etcd-root-password=/dev/stdin")
     assert "ends with a newline" in release.run(f"{UPGRADE} --set auth.rbac.existingSecret=typed", fails=True)

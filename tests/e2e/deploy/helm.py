@@ -11,6 +11,7 @@ import yaml
 from tests.support.oracle import CACHE, ROOT
 
 CHART = ROOT / "deploy/helm/etcd"
+REQUIRED = "image.repository=quorate,auth.rbac.allowNoneAuthentication=true"
 
 
 def helm_path():
@@ -26,8 +27,9 @@ def helm(*words, values="", status=0):
 
 def render(values="", chart=CHART, flags=()):
     """Return the objects of the release "app" by kind and name."""
-    image = "--set=image.repository=quorate,etcd.image.repository=quorate"
-    objects = filter(None, yaml.safe_load_all(helm("template", "app", chart, "-n", "ns", image, *flags, values=values)))
+    required = [f"--set={parent}{value}" for parent in ("", "etcd.") for value in REQUIRED.split(",")]
+    text = helm("template", "app", chart, "-n", "ns", *required, *flags, values=values)
+    objects = filter(None, yaml.safe_load_all(text))
     return {(each["kind"], each["metadata"]["name"]): each for each in objects}
 
 

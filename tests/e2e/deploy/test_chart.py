@@ -10,7 +10,7 @@ import yaml
 
 from quorate.version import IMAGE_TAG, VERSION
 from tests.e2e.deploy.chart_values import EVERYTHING, PARENTS, VARIANTS
-from tests.e2e.deploy.helm import CHART, built_in, helm, notes, pod, render, spec, variables
+from tests.e2e.deploy.helm import CHART, REQUIRED, built_in, helm, notes, pod, render, spec, variables
 from tests.support.oracle import ROOT
 
 pytestmark = pytest.mark.tier("ci")
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.tier("ci")
 
 @pytest.mark.parametrize("name", VARIANTS)
 def test_chart_passes_lint_and_the_schemas_of_the_oldest_supported_kubernetes(name):
-    helm("lint", "--strict", CHART, "--set=image.repository=quorate", values=VARIANTS[name])
+    helm("lint", "--strict", CHART, f"--set={REQUIRED}", values=VARIANTS[name])
     for each in built_in(render(VARIANTS[name], flags=["--kube-version=1.27.0"])):
         kubernetes_validate.validate(each, "1.27", strict=True)
 
@@ -92,6 +92,8 @@ def test_a_parent_chart_finds_the_services_and_the_password(tmp_path):
     objects = render("etcd:" + PARENTS["apisix"], tmp_path)
     assert {("Parent", "app-etcd"), ("Service", "app-etcd"), ("Service", "app-etcd-headless")} < objects.keys()
     assert objects["Secret", "app-etcd"]["data"] == {"etcd-root-password": "c2VjcmV0"}
+    refusal = helm("template", tmp_path, "--set=etcd.image.repository=quorate", status=1)
+    assert "--set etcd.auth.rbac.allowNoneAuthentication=true" in refusal
 
 
 def test_a_load_balancer_keeps_its_source_ranges():
@@ -184,9 +186,6 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
         ("tls.existingSecret=a,tls.certManager.enabled=true", "not both"),
         ("auth.client.enableAuthentication=true", "needs TLS"),
         ("auth.peer.secureTransport=true", "needs auth.peer.existingSecret"),
-        ("auth.rbac.allowNoneAuthentication=false", "Set auth.rbac.create=true"),
-        ("auth.rbac.allowNoneAuthentication=false,tls.existingSecret=a", "no credentials"),
-        ("auth.rbac.allowNoneAuthentication=false,auth.rbac.create=false,auth.rbac.rootPassword=a", "no credentials"),
         ("disasterRecovery.enabled=true", "set backup.url"),
         ("networkPolicy.allowExternal=no", "boolean"),
         ("auth.rbac.create=no", "boolean"),
@@ -196,19 +195,55 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
     ],
 )
 def test_unusable_values_are_refused(value, message):
-    assert message in helm("template", CHART, f"--set=image.repository=quorate,{value}", status=1)
+    assert message in helm("template", CHART, f"--set={REQUIRED},{value}", status=1)
+
+
+def extra(**variables):
+    return json.dumps({"extraEnvVars": [{"name": f"ETCD_{name}", "value": text} for name, text in variables.items()]})
 
 
 @pytest.mark.parametrize(
-    ("value", "setting"),
+    ("flag", "values"),
     [
-        ("auth.rbac.create=true", "ETCD_INITIAL_ROOT_PASSWORD_FILE"),
-        ("tls.existingSecret=a,auth.client.enableAuthentication=true", "ETCD_CLIENT_CERT_AUTH"),
+        ("", ""),
+        ("auth.rbac.allowNoneAuthentication=null", ""),  # as after --reuse-values of an early chart
+        ("tls.existingSecret=a", ""),
+        ("auth.rbac.create=false,auth.rbac.rootPassword=a", ""),
+        ("extraEnvVarsSecret=unknown", ""),
+        ("auth.rbac.create=true", extra(INITIAL_ROOT_PASSWORD_FILE="")),
+        ("", extra(CERT_FILE="/cert", TRUSTED_CA_FILE="/ca", CLIENT_CERT_AUTH=True)),  # the port has no TLS
+        ("tls.existingSecret=a", extra(TRUSTED_CA_FILE="/ca", LISTEN_CLIENT_HTTP_URLS="http://0.0.0.0:2382")),
     ],
 )
-def test_anonymous_access_can_be_forbidden_with_a_password_or_with_certificates(value, setting):
-    values = f"--set=image.repository=quorate,auth.rbac.allowNoneAuthentication=false,{value}"
-    assert setting in helm("template", CHART, values)
+def test_values_without_authentication_are_refused(flag, values):
+    refusal = helm("template", CHART, f"--set=image.repository=quorate,{flag}", values=values, status=1)
+    assert "--set auth.rbac.allowNoneAuthentication=true" in refusal
+
+
+@pytest.mark.parametrize(
+    ("flag", "values"),
+    [
+        ("auth.rbac.create=true", ""),
+        ("auth.rbac.rootPassword=a", ""),
+        ("auth.rbac.existingSecret=a", ""),
+        ("tls.existingSecret=a,auth.client.enableAuthentication=true", ""),
+        ("", "auth: {client: {secureTransport: true, existingSecret: a, caFilename: ca.crt}}"),
+        ("", extra(INITIAL_ROOT_PASSWORD_FILE="/password")),
+        ("", "extraEnvVars: [{name: ETCD_INITIAL_ROOT_PASSWORD_FILE, valueFrom: {secretKeyRef: {name: a, key: b}}}]"),
+        ("tls.existingSecret=a", extra(TRUSTED_CA_FILE="/ca", LISTEN_CLIENT_HTTP_URLS="http://127.0.0.1:2382")),
+    ],
+)
+def test_values_with_a_password_or_with_client_certificates_are_accepted(flag, values):
+    assert "StatefulSet" in helm("template", CHART, f"--set=image.repository=quorate,{flag}", values=values)
+
+
+@pytest.mark.parametrize("page", ["deploy/helm.md", "start/install.md"])
+def test_the_installs_of_the_manual_render(page, monkeypatch):
+    monkeypatch.chdir(ROOT)
+    installs = re.findall(r"^ *helm install (.*)", (ROOT / "docs" / page).read_text(), re.MULTILINE)
+    assert "auth.rbac.existingSecret=" in installs[0]
+    for words in installs:
+        helm("template", *words.replace("$REPOSITORY", "quorate").split())
 
 
 def test_a_secret_key_is_refused_as_the_recipient_of_backups():

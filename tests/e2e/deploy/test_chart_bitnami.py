@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from tests.e2e.deploy.chart_values import OBEYED
-from tests.e2e.deploy.helm import CHART, evaluate, helm, notes, pod, render, spec
+from tests.e2e.deploy.helm import CHART, REQUIRED, evaluate, helm, notes, pod, render, spec
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -158,7 +158,7 @@ def test_a_quoted_switch_acts_like_a_boolean(state):
     ],
 )
 def test_values_that_cannot_be_obeyed_are_refused(value, message):
-    assert message in helm("template", CHART, f"--set=image.repository=quorate,{value}", status=1)
+    assert message in helm("template", CHART, f"--set={REQUIRED},{value}", status=1)
 
 
 @pytest.fixture
@@ -201,10 +201,28 @@ def test_the_claim_with_old_snapshots_must_be_kept_before_disaster_recovery_is_t
         "kind": "PersistentVolumeClaim",
         "metadata": {"annotations": annotations},
     }
-    refusal = helm("template", "app", CHART, "-n", "ns", "--set=image.repository=quorate", *flags, status=1)
+    refusal = helm("template", "app", CHART, "-n", "ns", f"--set={REQUIRED}", *flags, status=1)
     assert "kubectl -n ns annotate --overwrite pvc app-etcd-snapshotter helm.sh/resource-policy=keep" in refusal
     annotations["helm.sh/resource-policy"] = "keep"
     assert ("StatefulSet", "app-etcd") in render("{networkPolicy: {enabled: false}, pdb: {create: false}}", flags=flags)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "value", "key"),
+    [
+        ("Secret", "app-etcd", "", "etcd-root-password"),
+        ("Secret", "settings", "extraEnvVarsSecret=settings", "ETCD_INITIAL_ROOT_PASSWORD_FILE"),
+        ("ConfigMap", "settings", "extraEnvVarsCM=settings", "ETCD_INITIAL_ROOT_PASSWORD_FILE"),
+    ],
+)
+def test_a_password_that_only_the_cluster_knows_counts_as_authentication(cluster, kind, name, value, key):
+    objects, flags = cluster
+    values = f"--set=image.repository=quorate,networkPolicy.enabled=false,pdb.create=false,{value}"
+    words = ["template", "app", CHART, "-n", "ns", "--take-ownership", values, *flags]
+    assert "need no credentials" in helm(*words, status=1)
+    found = {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": {key: "L2E="}}
+    objects[f"/api/v1/namespaces/ns/{kind.lower()}s/{name}"] = found
+    assert "StatefulSet" in helm(*words)
 
 
 def test_the_notes_name_exactly_the_values_without_effect():

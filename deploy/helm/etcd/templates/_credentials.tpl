@@ -45,6 +45,27 @@ key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd
 {{- end -}}
 {{- end -}}
 
+{{/*
+Not empty if the members' variables require a password or a certificate from clients. It reads the variables, because
+extraEnvVars can add or override any of them. Those of a Secret or ConfigMap are unknown under helm template.
+*/}}
+{{- define "quorate.authenticates" -}}
+{{- $env := dict -}}
+{{- with .Values.extraEnvVarsCM -}}
+{{- range $name, $value := (lookup "v1" "ConfigMap" $.Release.Namespace (tpl . $)).data }}{{ $_ := set $env $name $value }}{{ end -}}
+{{- end -}}
+{{- with .Values.extraEnvVarsSecret -}}
+{{- range $name, $value := (lookup "v1" "Secret" $.Release.Namespace (tpl . $)).data }}{{ $_ := set $env $name (b64dec $value) }}{{ end -}}
+{{- end -}}
+{{- range include "quorate.env" . | fromYamlArray }}{{ $_ := set $env .name (or .value .valueFrom) }}{{ end -}}
+{{- $plaintext := false -}}
+{{- range regexFindAll "http://[^, ]*" (toString (list $env.ETCD_LISTEN_CLIENT_URLS $env.ETCD_LISTEN_CLIENT_HTTP_URLS)) -1 -}}
+{{- $plaintext = or $plaintext (not (regexMatch `^http://(localhost|127\.[0-9.]+|\[::1\]):` .)) -}}
+{{- end -}}
+{{- /* As in etcd, a trusted CA alone makes the port require a certificate. */ -}}
+{{- if or $env.ETCD_INITIAL_ROOT_PASSWORD_FILE (and $env.ETCD_CERT_FILE $env.ETCD_TRUSTED_CA_FILE (not $plaintext)) }}true{{ end -}}
+{{- end -}}
+
 {{/* The name of the Secret with the JWT key, if any. During a takeover, old and new members must accept the same tokens. */}}
 {{- define "quorate.tokenSecret" -}}
 {{- if and (include "quorate.on" (list . "auth.token.enabled")) (ne (toString .Values.auth.token.type) "simple") -}}

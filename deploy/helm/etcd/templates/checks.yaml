@@ -1,10 +1,11 @@
-{{/* Refuses values and upgrades that would cost data or quorum. Helm then changes nothing. lookup finds nothing under helm template. */}}
+{{/* Refuses values and upgrades that would cost data or quorum, or expose the keys. Helm then changes nothing. lookup finds nothing under helm template. */}}
 {{- $name := include "quorate.name" . }}
 {{- $namespace := .Release.Namespace }}
 {{- $kubectl := print "kubectl -n " $namespace }}
 {{- $replicas := int .Values.replicaCount }}
 {{- $diagnostic := include "quorate.on" (list . "diagnosticMode.enabled") }}
 {{- $persistent := include "quorate.on" (list . "persistence.enabled") | empty | not }}
+{{- $isSubchart := contains "/charts/" .Template.BasePath }}
 
 {{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/deploy/helm.md." .Values.image.repository }}
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" $repository }}
@@ -25,9 +26,17 @@
 {{- if and (include "quorate.on" (list . "auth.client.enableAuthentication")) (not (include "quorate.tls" . | fromYaml).client.verify) }}
 {{- fail "auth.client.enableAuthentication needs TLS with a CA. Set tls.existingSecret or tls.certManager.enabled." }}
 {{- end }}
-{{- $authenticated := or (include "quorate.password" .) (include "quorate.tls" . | fromYaml).client.verify }}
-{{- if not (or (include "quorate.on" (list . "auth.rbac.allowNoneAuthentication" true)) $authenticated) }}
-{{- fail "auth.rbac.allowNoneAuthentication is false, but clients would need no credentials. Set auth.rbac.create=true, or require client certificates with auth.client.enableAuthentication." }}
+{{- if not (or (include "quorate.on" (list . "auth.rbac.allowNoneAuthentication")) (include "quorate.authenticates" .)) }}
+{{- $auth := print ($isSubchart | ternary (print .Chart.Name ".") "") "auth" }}
+{{- fail (join "\n" (list
+  "With these values, clients need no credentials, so every pod could read and write all keys. Add one of these:\n"
+  (printf "  --set %s.rbac.create=true,%s.rbac.existingSecret=SECRET" $auth $auth)
+  "      Clients need a password. Put that of the user root into the Secret, under the key etcd-root-password."
+  (printf "  --set %s.client.enableAuthentication=true" $auth)
+  "      Clients need a certificate. This needs TLS."
+  (printf "  --set %s.rbac.allowNoneAuthentication=true" $auth)
+  "      Keeps the cluster open, or keeps authentication that you have enabled outside these values.\n"
+  "In a running release, the first two lock out clients without credentials. See \"Authentication\" in docs/deploy/helm.md.")) }}
 {{- end }}
 {{- if and $diagnostic (not $persistent) }}
 {{- fail "diagnosticMode.enabled needs persistence.enabled. The mode replaces the pods, and without volumes that deletes the members' data. Copy the data out of a running pod instead: see \"Work on stopped members\" in docs/recover/helm-recovery.md." }}
@@ -43,7 +52,6 @@
 {{- $firstPod := lookup "v1" "Pod" $namespace (print $name "-0") }}
 {{- if and .Release.IsUpgrade (not $set) }}
 {{- $selector := include "quorate.selector" . | fromYaml }}
-{{- $isSubchart := contains "/charts/" .Template.BasePath }}
 {{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
 {{- /* A parent chart may add a second cluster, which has other labels. */}}
 {{- $sameLabel := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) (get $selector "app.kubernetes.io/name") }}
