@@ -1,4 +1,4 @@
-"""Compares the names and defaults in the pages on automatic actions with the source and the deployment files."""
+"""Compares the names and defaults in the page on automatic actions with the source and the deployment files."""
 
 import re
 
@@ -9,19 +9,24 @@ from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.server.autopilot.journal import COUNTED
 from tests.support.oracle import ROOT
 
-GUIDE = (ROOT / "docs/concepts/automatic-actions.md").read_text()
-REFERENCE = (ROOT / "docs/reference/automatic-actions.md").read_text()
+CONCEPTS = ROOT / "docs/concepts"
+GUIDE = (CONCEPTS / "automatic-actions.md").read_text()
 
 
 def rows(page):
     return [line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| ")]
 
 
-SIGNS = "\n".join(row[-1] for row in rows(REFERENCE) if len(row) == 2)  # the column "In the log"
-LINKED = "".join((ROOT / "docs" / page).read_text() for page in set(re.findall(r"\(\.\./([\w/-]+\.md)", REFERENCE)))
+LINKED = "".join((CONCEPTS / page).read_text() for page in set(re.findall(r"\(([\w./-]+\.md)", GUIDE)))
 
-# Log messages of ordinary behavior, which the index leaves to these pages.
+# Log messages that the page leaves to these pages.
 ELSEWHERE = {
+    "concepts/autopilot.md": ["autopilot action"],
+    "concepts/membership.md": ["it was removed from its cluster", "has the same cluster ID and member ID"],
+    "concepts/reliability.md": ["internal error"],
+    "concepts/self-repair.md": ["the data directory is a copy", "has already been bootstrapped"],
+    "reference/integrity.md": ["kept the old database"],
+    "reference/limits.md": ["a limit acted on a client"],
     "operate/certificates.md": ["reloaded trusted CA file"],
     "operate/users.md": ["enabled authentication"],
     "recover/troubleshooting.md": ["dropped log lines", "joining the running cluster", "padded the WAL"],
@@ -35,20 +40,21 @@ def assert_known(pattern, text, known):
 
 
 def test_flags_exist():
-    assert_known(r"`--([\w-]+)", GUIDE + REFERENCE, FLAGS)
+    assert_known(r"`--([\w-]+)", GUIDE, FLAGS)
 
 
 def test_checks_alerts_and_autopilot_actions_exist():
     alerts = re.findall(r"alert: (\w+)", (ROOT / "deploy/prometheus/etcd-alerts.yaml").read_text())
     assert_known(r"`(etcd[A-Z]\w+)`", LINKED, alerts)
     assert_known(r"`([\w-]+)`\]\(\.\./reference/runbooks\.md", LINKED, RUNBOOKS)
-    assert_known("`autopilot action`, `(.*?)`", SIGNS, dict(COUNTED))
+    actions = (ROOT / "docs/reference/metrics.md").read_text().partition("| Action | Reasons |")[2]
+    assert_known(r"\n\| `(.*?)`", actions, dict(COUNTED))
 
 
 def test_log_messages_are_in_the_source():
     source = "".join(path.read_text() for path in ROOT.glob("src/quorate/**/*.py") if "doctor" not in path.parts)
     strings = "\n".join(re.findall('".*"', re.sub('(?s)""".*?"""', "", source)))
-    assert_known("`(.*?)`", SIGNS, strings)
+    assert_known(r" \(`(.*?)`\)", GUIDE.partition("## Actions by setting")[2], strings)
     for page, messages in ELSEWHERE.items():
         for message in messages:
             assert f"`{message}`" in (ROOT / "docs" / page).read_text()

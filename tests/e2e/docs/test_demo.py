@@ -51,7 +51,7 @@ def test_demo_prints_what_the_manual_shows(demo, tmp_path):
     with following(tmp_path, "quorate-demo-*/*.log"):
         output = finish(demo, tmp_path)
     assert demo.returncode == 0, output
-    assert_sample(output, "The demonstration", "start/demo.md")
+    assert_sample(output, "Three failures in a minute", "start/tour.md")
 
 
 @pytest.mark.parametrize(
