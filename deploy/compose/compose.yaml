@@ -34,7 +34,7 @@ x-settings: &settings
   #ETCD_BACKUP_URL: s3://BUCKET/etcd
   #AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID}
   #AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY}
-  # To encrypt the backups, set the public key from `quorate backup keygen`.
+  # The public key from `quorate backup keygen`, or none for unencrypted backups. A bucket needs one of them.
   #ETCD_BACKUP_RECIPIENT: age1...
   # For etcdctl in the container.
   ETCDCTL_ENDPOINTS: https://127.0.0.1:2379

@@ -102,7 +102,7 @@ backup:
   existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
   restoreIfEmpty: true  # restore the backup when all volumes are empty
   keep: ""  # retention policy, as a string or a list of rules
-  recipient: ""  # public key that encrypts the backups, or a list of keys; without it, backups are plaintext
+  recipient: ""  # public key that encrypts the backups, a list of keys, or none; a new archive in a bucket needs it
   identitySecret: ""  # has the secret key as backup.key; it must exist only when the cluster is restored
 
 audit:

@@ -116,6 +116,7 @@ class BackupAgent(Child):
         config = {
             "url": settings.backup_url,
             "recipients": settings.backup_recipients,
+            "plaintext": settings.backup_plaintext,
             "keep": settings.backup_keep,
             "work_dir": settings.backup_work_dir,
             "name": settings.server.name,

@@ -146,7 +146,10 @@ class MemberSettings:
     backup_url: str = flag("backup-url", "string", "",
         "Back up continuously to this archive: a directory, s3://, gs:// or az://. Set the same URL on all members.")
     backup_recipients: list[str] = flag("backup-recipient", "repeated strings", [],
-        "Comma-separated age public keys (age1...) to encrypt backups to. The flag may be repeated.")
+        "Comma-separated age public keys (age1...) to encrypt backups to, or none. A new archive in a bucket needs "
+        "this flag. It may be repeated.")
+    backup_plaintext: bool | None = None
+    """What --backup-recipient says about a new archive without encryption. See `AgentSettings.plaintext`."""
     backup_keep: str = flag("backup-keep", "string", "",
         "Retention policy. The default is the archive's, or all:2d,hourly:7d,daily:30d,monthly:1y for a new archive.")
     backup_work_dir: str = flag("backup-work-dir", "string", "",

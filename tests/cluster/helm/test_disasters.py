@@ -27,7 +27,8 @@ def store(tmp_path):
 def install_with_backups(release, store):
     keys = f"--from-literal=AWS_ACCESS_KEY_ID={s3.KEY_ID} --from-literal=AWS_SECRET_ACCESS_KEY={s3.SECRET}"
     release.run(f"kubectl create secret generic s3 {keys}")
-    release.install(SECURE, FAST, f"backup.url='{store.url(store.new_bucket())}'", "backup.existingSecret=s3")
+    url = store.url(store.new_bucket())
+    release.install(SECURE, FAST, f"backup.url='{url}'", "backup.existingSecret=s3", "backup.recipient=none")
     wait_for_backup(release, 1)
 
 

@@ -286,7 +286,7 @@ def test_commands_reject_wrong_identity_missing_archive_and_existing_output(reco
 @pytest.mark.parametrize(
     ("flag", "expected"),
     [
-        ("--recipient=", "invalid recipient ''"),
+        ("--recipient=None", "invalid recipient 'None'"),
         ("--recipient=age1typo", "invalid recipient 'age1typo'"),
         ("--recipient=AGE-SECRET-KEY-1QQQ", "a secret key was given"),
         ("--keep=", "invalid retention rule"),

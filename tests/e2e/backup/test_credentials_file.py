@@ -183,7 +183,7 @@ def test_error_hides_the_secrets_of_the_file(server, file):
 def test_new_member_starts_without_the_file_and_backs_up_once_it_is_right(file, tmp_path):
     with s3.running_minio(tmp_path) as minio, closing(Member("quorate")) as member:
         url = f"{minio.url(minio.new_bucket())}&credentials-file={file}"
-        member.flags, member.env = [f"--backup-url={url}"], short_intervals(quorate_path())
+        member.flags, member.env = [f"--backup-url={url}", "--backup-recipient=none"], short_intervals(quorate_path())
         revision = put(member.start(), "a")
         problem = f"cannot read the credentials file {file}"
         member.wait_for_log(problem)

@@ -123,6 +123,22 @@ def test_multiple_backup_recipients_are_read_from_flags_config_file_and_environm
     assert settings_of(URL).backup_recipients == KEYS
 
 
+@pytest.mark.parametrize(
+    ("text", "plaintext"), [(None, None), ("none", True), ("", False), (" ", False), ("''", False), ("[]", False)]
+)
+def test_empty_recipient_differs_from_a_missing_one_in_every_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str | None, plaintext: bool | None
+) -> None:
+    config = tmp_path / "etcd.yaml"
+    config.write_text("backup-url: /archive\n" + f"backup-recipient: {text}\n" * (text is not None))
+    found = [resolved(Values(*read_config_file(str(config)), from_file=True))]
+    if text is not None:
+        found.append(settings_of(URL, f"--backup-recipient={text.strip("'[]")}"))
+        monkeypatch.setenv("ETCD_BACKUP_RECIPIENT", text.strip("'[]"))
+    found.append(settings_of(URL))
+    assert all((each.backup_recipients, each.backup_plaintext) == ([], plaintext) for each in found)
+
+
 def test_start_fails_if_an_encryption_recipient_would_be_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -144,7 +160,8 @@ def test_backup_keep_defaults_to_the_retention_policy_of_the_agent() -> None:
 @pytest.mark.parametrize(
     ("words", "problem"),
     [
-        ([URL, "--backup-recipient="], "--backup-recipient: invalid recipient ''"),
+        ([URL, "--backup-recipient=None"], "--backup-recipient: invalid recipient 'None'"),
+        ([URL, f"--backup-recipient=none,{KEYS[0]}"], "invalid recipient 'none'"),
         ([URL, "--backup-recipient=", f"--backup-recipient={KEYS[0]}"], "invalid recipient ''"),
         ([URL, "--backup-keep=daily:3"], "--backup-keep: invalid retention rule"),
         ([URL, "--backup-work-dir=/nonexistent"], "--backup-work-dir: failed to write"),

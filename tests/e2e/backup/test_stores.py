@@ -465,7 +465,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         released.wait(60)
         return lose_response(request, forward)
 
-    with running("quorate") as member, agent(member, url, log, f"--listen-metrics={metrics}"):
+    with running("quorate") as member, agent(member, url, log, "--recipient=none", f"--listen-metrics={metrics}"):
         wait_until_archived(url, write(member, "a"))
         for count, fault in enumerate([refuse(503, "SlowDown"), lose_response], 1):
             moto.fault = fault

@@ -28,7 +28,6 @@ def restart(member: Member, *flags: str, **env: str) -> None:
     ("flag", "env"),
     [
         ("--backup-keep=7", {}),
-        ("--backup-recipient=", {}),
         ("--backup-identity=key", {}),
         ("--backup-keep=all:1d", {"ETCD_BACKUP_RECIPIENTS": "age1"}),
     ],
@@ -37,6 +36,14 @@ def test_agent_fails_visibly_and_uploads_nothing(member: Member, tmp_path: Path,
     restart(member, f"--backup-url={tmp_path}/archive", flag, **env)
     until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
     assert member.metric("quorate_backup_problems")
+    assert not (tmp_path / "archive").exists()
+
+
+@pytest.mark.parametrize(("flags", "env"), [(["--backup-recipient="], {}), ([], {"ETCD_BACKUP_RECIPIENT": ""})])
+def test_empty_recipient_creates_no_archive(member: Member, tmp_path: Path, flags: list[str], env: dict) -> None:
+    restart(member, f"--backup-url={tmp_path}/archive", *flags, **env)
+    member.wait_for_log(f"cannot create the archive {tmp_path}/archive: the recipient is empty")
+    until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
     assert not (tmp_path / "archive").exists()
 
 

@@ -147,6 +147,14 @@ def test_the_notes_warn_about_an_identity_without_a_recipient(backup, variable, 
     assert ("backups are not encrypted" in notes(f"backup: {{{backup}}}\nextraEnvVars: [{variable}]")) == warns
 
 
+@pytest.mark.parametrize(("recipient", "passed"), [("''", None), ("['']", None), ("null", None), ("none", "none")])
+def test_a_bucket_without_a_recipient_renders_with_a_warning_and_no_empty_variable(recipient, passed):
+    values = f"backup: {{url: 's3://b/p', recipient: {recipient}}}"
+    (container,) = render(values)["StatefulSet", "app-etcd"]["spec"]["template"]["spec"]["containers"]
+    assert {each["name"]: each.get("value", "") for each in container["env"]}.get("ETCD_BACKUP_RECIPIENT") == passed
+    assert ("nothing is backed up" in notes(values)) == (passed is None)
+
+
 def test_only_members_may_reach_the_peer_port():
     objects = render()
     rules = objects["NetworkPolicy", "app-etcd"]["spec"]["ingress"]

@@ -385,8 +385,8 @@ groups:
           summary: A backup agent is down, or has not uploaded anything.
           description: "The backup agent of {{ $labels.job }} does not respond to scrapes, or reports no upload."
           runbook: >-
-            Start the agent, or read in its log why it cannot reach the store or take a snapshot. See
-            `quorate doctor --explain continuous-backup`.
+            Start the agent, or read in its log why it cannot reach the store or take a snapshot. A new archive in a
+            bucket needs `--backup-recipient`. See `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupNoActiveAgent
         # Members on standby also report the uploads of a copy. Members without --backup-url lack this metric.
         expr: max by (job) (quorate_backup_active) == 0

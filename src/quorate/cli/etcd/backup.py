@@ -49,13 +49,11 @@ def _check_unused(values: Values, _: MemberSettings) -> None:
 
 
 def _check_encryption(values: Values, settings: MemberSettings) -> None:
-    """If encryption seems to be intended but has no recipient, set an empty one, which the agent refuses."""
-    if settings.backup_recipients:
+    """If encryption seems to be intended by a wrong setting, set an invalid recipient, which the agent refuses."""
+    if any(settings.backup_recipients):
         return
     ignored = [*values.ignored, *[name for name, value in os.environ.items() if name.startswith("ETCD_") and value]]
-    settings.backup_recipients = [""]
-    if "backup-recipient" in values.changed:  # as from an unset variable; `_check_agent` reports it
-        return
+    settings.backup_recipients = ["see the warning at the member's start"]
     if meant := next(filter(_ENCRYPTION.search, ignored), ""):
         raise SettingError(
             f"the setting {meant.removeprefix('unknown key ').partition(':')[0]} is not used, so backups would not be "
@@ -63,7 +61,9 @@ def _check_encryption(values: Values, settings: MemberSettings) -> None:
         )
     if settings.backup_identity:  # it may have been mistaken for the recipient
         _check_identity(settings)
-    settings.backup_recipients = []
+    # Other empty variables count as unset. Only the agent can tell whether an empty recipient would create an archive.
+    is_empty = "backup-recipient" in values.changed or ("ETCD_BACKUP_RECIPIENT" in os.environ and not values.from_file)
+    settings.backup_recipients = [""] if is_empty else []
 
 
 def _check_identity(settings: MemberSettings) -> None:
@@ -80,7 +80,7 @@ def _check_restore(_: Values, settings: MemberSettings) -> None:
 
 
 def _check_agent(values: Values, settings: MemberSettings) -> None:
-    from quorate.ops.backup.codec import parse_recipients, zstd
+    from quorate.ops.backup.codec import parse_recipients, wants_plaintext, zstd
     from quorate.ops.backup.errors import ArchiveError
     from quorate.ops.backup.policy import parse_policy
     from quorate.ops.backup.scratch import Scratch
@@ -89,6 +89,7 @@ def _check_agent(values: Values, settings: MemberSettings) -> None:
     _check_encryption(values, settings)  # first, because the other problems can pass while the member runs
     name = "backup-recipient"
     try:
+        settings.backup_plaintext = wants_plaintext(settings.backup_recipients)
         settings.backup_recipients = parse_recipients(settings.backup_recipients)
         name = "backup-keep"
         if settings.backup_keep:

@@ -92,6 +92,8 @@ def read_config_file(path: str) -> tuple[dict[str, object], set[str]]:
             values[f"unknown key {key}"] = Ignored(_unknown(key))
         elif node is not None:
             values[name] = _setting(name, key.rpartition(" ")[2], node)
+        elif name == "backup-recipient":  # a template's missing value must not select the default, which is plaintext
+            values[name] = []
     return values, {name for name, value in values.items() if not isinstance(value, Ignored)}
 
 

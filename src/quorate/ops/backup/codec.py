@@ -10,6 +10,7 @@ from quorate.errors import reason_of
 from quorate.ops.backup.errors import ArchiveError
 
 IDENTITY_BYTES_MAX: Final = 1 << 20
+NO_RECIPIENT: Final = "none"  # only in lower case, because templates print a missing value as None
 _SECRET: Final = "AGE-SECRET-KEY-"
 
 
@@ -39,8 +40,15 @@ def _age() -> Any:
     return pyrage
 
 
+def wants_plaintext(texts: Sequence[str]) -> bool | None:
+    """Return True for the word `none`, False for any other recipient, even an empty one, and None if none is given."""
+    return {each.strip() for each in texts} == {NO_RECIPIENT} if texts else None
+
+
 def parse_recipients(texts: Sequence[str]) -> list[str]:
-    """Return the public keys in sorted order. Raises ArchiveError unless each can be encrypted to."""
+    """Return the sorted public keys, or [] for `none` or a blank text. Raises ArchiveError for an invalid key."""
+    if wants_plaintext(texts) or not "".join(texts).strip():
+        return []
     found = set()
     for text in texts:
         text = text.strip()
@@ -55,8 +63,8 @@ def parse_recipients(texts: Sequence[str]) -> list[str]:
             raise
         except BaseException:  # pyrage parses a key that is all zeros, and then panics, which is no Exception
             raise ArchiveError(
-                f"invalid recipient {text[:80]!r}: expected an age public key (age1...); "
-                "`quorate backup keygen FILE` creates one"
+                f"invalid recipient {text[:80]!r}: expected age public keys (age1...), or only the word none; "
+                "`quorate backup keygen FILE` creates a key"
             ) from None
     return sorted(found)
 

@@ -25,6 +25,10 @@ lazy from quorate.ops.backup.summary import summarize
 _METRIC = {field: name for field, name, _, _ in METRICS}
 TAKEOVER_S = 15
 READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the leader's if members have --backup-url."
+NEW_ARCHIVE = (
+    "A new archive is not created if --backup-recipient (in the chart, backup.recipient) is empty, or is missing for a "
+    "bucket: set it to a public key, or to none."
+)
 CHECK_CLOCKS = "Check the clocks of the machines that run a backup agent."
 VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
 LOST = f"{VERIFY} If a snapshot is lost for good, run `quorate backup acknowledge URL`."
@@ -140,7 +144,8 @@ def continuous_backup(state: ClusterState) -> Found:
         yield WARNING, f"the backup archive's directory does not exist for {', '.join(absent)}", advice
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
-        yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
+        advice = READ_LOG if progress.upload_s else f"{NEW_ARCHIVE} {READ_LOG}"
+        yield WARNING, "members have --backup-url, but every backup agent fails or stands by", advice
         yield from _contents(archive.histories if archive else [])
         return
     yield from _inactive_members(state, bool(progress and progress.problems))

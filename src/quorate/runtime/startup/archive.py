@@ -35,7 +35,7 @@ def spawn_restore(
         "task": task,
         "url": settings.backup_url,
         "identity": settings.backup_identity,
-        "encrypts": bool(settings.backup_recipients),
+        "encrypts": bool(settings.backup_recipients) or settings.backup_plaintext is False,
         "work_dir": settings.backup_work_dir,
         "client_urls": server.client_urls,
         "options": {

@@ -16,7 +16,7 @@ from quorate.client.errors import EtcdError
 from quorate.errors import reason_of
 from quorate.ops.backup.agent.agent import LOGIN_HINT, Agent
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.codec import parse_recipients
+from quorate.ops.backup.codec import parse_recipients, wants_plaintext
 from quorate.ops.backup.policy import parse_policy
 
 REQUEST_TIMEOUT_S: Final = 10.0
@@ -32,13 +32,14 @@ def run(context: Context) -> None:
     if listen and not (colon and port.isdecimal() and int(port) <= 65535):
         raise bad_args(f"invalid --listen-metrics {listen!r}: expected HOST:PORT")
     with explained():
-        # An empty --recipient, as from an unset variable, must not mean plaintext.
+        # An empty --recipient, as from an unset variable, differs from a missing one.
         recipients = context.strings("recipient") or [""] * ("recipient" in context.changed)
         if "keep" in context.changed:
             parse_policy(context.text("keep"))
         settings = AgentSettings(
             url,
             parse_recipients(recipients),
+            wants_plaintext(recipients),
             context.text("keep"),
             context.text("work-dir"),
             context.seconds("snapshot-interval"),

@@ -24,6 +24,8 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
     9. the cluster has the history's data, and its member one of the addresses              CONTINUE
     10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
 
+An empty archive is refused to an agent without a recipient, unless `AgentSettings.plaintext` allows it.
+
 Once the operator has chosen a side of a split history, only that side counts, without its refusals, and 9 is skipped.
 """
 
@@ -42,6 +44,7 @@ from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number
 from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies
 from quorate.ops.backup.records import Head, RefusedCluster, address_of
+from quorate.ops.backup.store import BucketStore, Store
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.ops.offline.file_origin import DEFAULT_PEER_URL, parse_file_origin
 from quorate.server.boot.dirs import ORIGIN
@@ -198,7 +201,8 @@ def tip_of(history: ArchiveHistory) -> Head:
 class Admission:
     """The attempts of one agent process. Methods block, and raise RefusedError or another ArchiveError."""
 
-    def __init__(self, settings: AgentSettings) -> None:
+    def __init__(self, store: Store, settings: AgentSettings) -> None:
+        self._store = store
         self._settings = settings
         self._refused: dict[str, RefusedCluster] = {}
         self._begun_us: dict[str, int] = {}  # tells apart the histories of one name in different stores
@@ -216,6 +220,7 @@ class Admission:
         histories = [each for each in histories if each.heads or each.revision]
         if not histories:
             self._refused.clear()
+            self._refuse_new_plaintext()
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
         self._refuse_plaintext(latest(at_address(histories, position.address)))
         for each in histories:
@@ -299,6 +304,16 @@ class Admission:
         if not is_recorded and (self._settings.supervised or history_cluster(history.name) == position.cluster_id):
             with suppress(StoreError):  # the refusal is the more important error
                 write_refusal(history.store, history.name, refusal)
+
+    def _refuse_new_plaintext(self) -> None:
+        settings, is_empty = self._settings, self._settings.plaintext is False
+        if not (settings.recipients or settings.plaintext) and (is_empty or isinstance(self._store, BucketStore)):
+            flag = "--backup-recipient" if settings.supervised else "--recipient"
+            cause = "the recipient is empty" if is_empty else "a new archive in a bucket needs a recipient"
+            raise RefusedError(
+                f"cannot create the archive {self._store.url}: {cause}. Set {flag} to a public key from "
+                "`quorate backup keygen FILE`, or to none for unencrypted backups"
+            )
 
     def _refuse_plaintext(self, history: ArchiveHistory) -> None:
         if not self._settings.recipients and (recipients := tip_of(history).recipients):

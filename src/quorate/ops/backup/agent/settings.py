@@ -21,8 +21,10 @@ class AgentSettings:
 
     url: str
     recipients: list[str] = field(default_factory=list)
+    plaintext: bool | None = None
+    """Whether a new archive may be unencrypted. None: only in a directory. See `codec.wants_plaintext`."""
     keep: str = ""
-    """Empty: the policy that the archive records, or else the default. A forgotten flag must not delete backups."""
+    """The retention rules to change. See `policy.changed_policy`."""
     work_dir: str = ""
     snapshot_interval_s: float = SNAPSHOT_INTERVAL_S
     verify_interval_s: float = VERIFY_INTERVAL_S

@@ -61,7 +61,7 @@ class Starter:
         self._host = store.host
         self._settings = settings
         self._log = log
-        self._admission = Admission(settings)
+        self._admission = Admission(store, settings)
         self._snapshot_limit = SnapshotLimit()
         self._state, self._since_s = ARCHIVE, 0.0
         self._left = ""  # with a substitute: the anchor in the archive that the agent has left
@@ -120,7 +120,9 @@ class Starter:
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
         if tip.replaces and not tip.writer:
             self._log.info(CALLER, "started a new history; `quorate backup prune` prunes the old one", old=tip.replaces)
-        if tip.snapshot and self._settings.recipients and not tip.recipients:
+        if self._settings.plaintext is False and not self._settings.recipients:
+            self._log.warn(CALLER, "the recipient is empty, so the archive stays unencrypted; set a public key or none")
+        elif tip.snapshot and self._settings.recipients and not tip.recipients:
             self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
         elif tip.recipients not in ([], self._settings.recipients):
             text = "the recipients differ from the previous agent's; a restore of earlier points needs the earlier key"
@@ -158,7 +160,8 @@ class Starter:
                 self._earliest = position.revision, self._host.now_us()
             else:
                 fits = {name: self._recall(fits[name], each, previous) for name, each in tips.items()}
-            if refills and seen.head.is_at(position.address) and not self._admission.has_rival:
+            drops_encryption = seen.head.recipients and not self._settings.recipients
+            if refills and seen.head.is_at(position.address) and not (self._admission.has_rival or drops_encryption):
                 tip = Tip(seen.history, _emptied(seen.head))
             else:
                 tip = Tip(*await self._host.in_thread(self._admission.admit, histories, position, fits))

@@ -273,6 +273,8 @@ RUNBOOKS = {
             - If uploads have stopped, start the agent, or fix the error that it logs, such as expired credentials, a
               full disk or an unreachable store. The agent keeps retrying. If it logs no error, compare the clocks of
               the agent's machine and this one.
+            - If the agent logs `cannot create the archive`, set `--backup-recipient` on all members to a public key, or
+              to `none` for unencrypted backups.
             - If a test restore failed or objects are missing, find out which points are affected. Add `--identity FILE`
               for an encrypted archive. Check that no lifecycle rule or cleanup job deletes the archive's objects.
               $ quorate backup verify URL
