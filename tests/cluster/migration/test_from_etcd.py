@@ -41,7 +41,7 @@ def test_migrate_and_roll_back(kind):
         if kind == "quorate":
             turn_on_features(load)
         with load.measure("kubeadm: roll back to etcd 3.6", kind):
-            defragment, _ = commands("Data from 0.2.0 or earlier", "../CHANGELOG.md")
+            defragment, _ = commands("Data from Quorate 0.2.0 or earlier", "deploy/rollback.md")
             for node in MASTERS:
                 operate(node, defragment)
             operate(first, "".join(commands("Roll back to 3.6", "deploy/rollback.md")))

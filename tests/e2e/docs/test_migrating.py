@@ -13,7 +13,7 @@ MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
 CHECK = "Check first"
 PROGRESS = "See which members are migrated"
-EARLY_DATA = "Data from 0.2.0 or earlier", "../CHANGELOG.md"
+EARLY_DATA = "Data from Quorate 0.2.0 or earlier", ROLLBACK
 
 
 def start_upstream(lab, release):
