@@ -1,13 +1,13 @@
 """Write the declared commands and flags into docs/reference/commands.md. With --check, only check the page.
 
-To add a note after a command, start a section `up to COMMAND` at its place in the page, and write the note after it.
-Such a section holds that command, and the commands before it that no earlier section holds.
+The page repeats no guide, so it leaves the long descriptions and the examples to `--help`. Quorate's own commands get a
+section that describes their flags. Those of etcd get one row, which names their flags.
 """
 
 import re
 import sys
-import textwrap
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from generated import filled, table, update, wrap
@@ -35,28 +35,36 @@ def markdown(text: str) -> str:
     return CODE.sub(lambda found: "`" + found[0].strip('`"') + "`", text)
 
 
-def fence(language: str, text: str) -> str:
-    return f"```{language}\n{text.strip()}\n```"
+def sentence(text: str) -> str:
+    return markdown(text[0].upper() + text[1:].partition(". Use `")[0].removesuffix(".") + ".")
 
 
-def description(command: Command, program: Command) -> Iterator[str]:
-    if program is QUORATE:
-        paragraphs = (command.long or command.short).split("\n\n")
-    else:  # upstream's long texts are laid out for a terminal, and those of its groups only repeat the short ones
-        paragraphs = [command.short.partition(". Use `")[0]]
-    for paragraph in filter(None, paragraphs):
-        yield wrap(markdown(paragraph[0].upper() + paragraph[1:].removesuffix(".") + "."))
-    if program is not QUORATE and command.long and not command.commands:
-        yield fence("text", command.long)
+def default(flag: Flag) -> str:
+    return flag.show(flag.default).strip("[]") if flag.default else ""
 
 
-def flag_table(flags: Sequence[Flag], required: Sequence[str] = ()) -> str:
+def spelling(flag: Flag, suffix: str = "") -> str:
+    return (f"`-{flag.short}`, " if flag.short else "") + f"`--{flag.name}{suffix}`"
+
+
+def flag_table(flags: Iterable[Flag]) -> str:
     rows = []
     for flag in flags:
-        names = (f"`-{flag.short}`, " if flag.short else "") + f"`--{flag.name}{flag.kind.name}`"
-        default = f"`{flag.show(flag.default).strip('[]')}`" if flag.default else ""
-        rows.append((names, "required" if flag.name in required else default, markdown(flag.usage)))
-    return table(("Flag", "Default", "Description"), rows)
+        note = f" (default: `{default(flag)}`)" if default(flag) else ""
+        rows.append((spelling(flag, flag.kind.name), markdown(flag.usage) + note))
+    return table(("Flag", "Description"), rows)
+
+
+def flag_names(flags: Iterable[Flag], required: Sequence[str] = ()) -> str:
+    """Return a list of flags with their defaults."""
+    return ", ".join(
+        spelling(flag, f"={default(flag)}" if default(flag) else "") + (" (required)" if flag.name in required else "")
+        for flag in flags
+    )
+
+
+def own_flags(command: Command) -> list[Flag]:
+    return [flag for flag in command.flags if flag not in (*ETCDCTL.flags, *QUORATE.flags)]
 
 
 def declared(command: Command) -> Command:
@@ -64,11 +72,8 @@ def declared(command: Command) -> Command:
     if not isinstance(command, Passthrough):
         return command
     if command.name == "certs":
-        parser = certs._parser("quorate certs")
-        example = textwrap.dedent(parser.epilog.partition("\n")[2]) % {"prog": parser.prog}
-        use = parser.usage % {"prog": command.name}
-        return command.declaration().replace(use=use, long=parser.description, example=example)
-    return command.declaration() if command.name == "benchmark" else command
+        return command.declaration().replace(use=certs._parser("quorate certs").usage % {"prog": command.name})
+    return command.declaration().replace(use=command.name) if command.name == "benchmark" else command
 
 
 def subcommands(command: Command) -> list[Command]:
@@ -78,44 +83,61 @@ def subcommands(command: Command) -> list[Command]:
     return [declared(shown[name]) for name in names if name in shown]
 
 
-def paths(*path: Command) -> Iterator[Sequence[Command]]:
-    """Yield the path of a command, and then those of the commands below it."""
-    yield path
-    for each in subcommands(path[-1]):
-        yield from paths(*path, each)
+def descendants(parent: Command, prefix: str) -> Iterator[tuple[str, Command]]:
+    """Yield the commands below a command, each with its full name. Leave out the groups that have no flags."""
+    for command in subcommands(parent):
+        name = f"{prefix} {command.name}"
+        if own_flags(command) or not subcommands(command):
+            yield name, command
+        yield from descendants(command, name)
 
 
-def blocks(path: Sequence[Command], name: str) -> Iterator[str]:
-    """Yield the blocks of the last command of `path`."""
-    command = path[-1]
-    below = subcommands(command)
-    yield f"{'#' * (len(path) + 1)} {name}"
-    if not below and (arguments := command.use.removeprefix(command.name)):
-        yield fence("text", name + arguments)
-    yield from description(command, path[0])
-    if below:
-        links = [f"[`{each.name}`](#{name.replace(' ', '-')}-{each.name})" for each in below]
-        yield wrap(f"Commands: {', '.join(links)}.")
-    if flags := [flag for flag in command.flags if flag not in (*ETCDCTL.flags, *QUORATE.flags)]:
-        if below:
-            yield "All of them accept these flags:"
-        yield flag_table(flags, command.required)
-    if command.example and not below:
-        yield fence("sh", textwrap.dedent(command.example))
+def usage(name: str, command: Command) -> str:
+    return name + re.sub(r" \[(options|flags)\]| \(.*\)$", "", command.use.removeprefix(command.name))
 
 
-def sections() -> dict[str, list[str]]:
-    ends = re.findall(r"<!-- BEGIN (up to .*) -->", PAGE.read_text(encoding="utf-8"))
-    found, pending = {"global flags": [flag_table(ETCDCTL.flags)]}, []
-    for program in (QUORATE, ETCDCTL, ETCDUTL, PROXIES.root):
-        for path in paths(program):
-            name = " ".join(each.name for each in path)
-            pending += blocks(path, name)
-            if ends and ends[0] == f"up to {name}":
-                found[ends.pop(0)], pending = pending, []
-    if ends:
-        sys.exit(f'{PAGE.name}: the section "{ends[0]}" names no command, or is out of order')
-    return {**found, "remaining commands": pending}
+def overview(commands: Iterable[tuple[str, Command]]) -> list[str]:
+    """Return a table with one row for each command."""
+    rows = [
+        (f"`{usage(name, command)}`", sentence(command.short), flag_names(own_flags(command), command.required))
+        for name, command in commands
+    ]
+    return [table(("Command", "Description", "Flags"), rows)]
+
+
+def described(commands: Sequence[tuple[str, Command]]) -> Iterator[str]:
+    """Yield a table of the flags that three or more commands have in common, and then a section for each command."""
+
+    def key(flag: Flag) -> tuple[str, str, str]:
+        return flag.name, flag.usage, default(flag)
+
+    flags = [flag for _, command in commands for flag in own_flags(command)]
+    uses = Counter(map(key, flags))
+    shared = {key(flag): flag for flag in flags if uses[key(flag)] >= 3}
+    yield flag_table(shared.values())
+    for name, command in commands:
+        yield f"### {name}"
+        if usage(name, command) != name:
+            yield f"`{usage(name, command)}`"
+        text = sentence(command.short)
+        if common := [flag for flag in own_flags(command) if key(flag) in shared]:
+            text += f" Shared flags: {flag_names(common)}."
+        yield wrap(text)
+        if others := [flag for flag in own_flags(command) if key(flag) not in shared]:
+            yield flag_table(others)
+
+
+def sections() -> dict[str, Iterable[str]]:
+    commands = list(descendants(QUORATE, "quorate"))
+    benchmarks = [each for each in commands if each[0].startswith("quorate benchmark")]
+    return {
+        "global flags": [flag_table(ETCDCTL.flags)],
+        "quorate": described([each for each in commands if each not in benchmarks]),
+        "quorate benchmark": overview(benchmarks),
+        "etcdctl": overview(descendants(ETCDCTL, "etcdctl")),
+        "etcdutl": overview([("etcdutl", ETCDUTL), *descendants(ETCDUTL, "etcdutl")]),
+        "etcd": overview(descendants(PROXIES.root, "etcd")),
+    }
 
 
 if __name__ == "__main__":
