@@ -3,8 +3,9 @@
 tests/unit/sched/test_limits_doc.py compares the numbers in the rest of the page with the source.
 """
 
+import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Collection
 from pathlib import Path
 
 from generated import filled, table, update
@@ -35,13 +36,23 @@ def shown(value: limit_table.Value) -> str:
     return value.text.format(show(value.number))
 
 
-def tables(declared: Iterable[limit_table.Limit]) -> dict[str, list[str]]:
-    """Return the table of each kind of limit. The kind is the name of its section."""
-    rows: dict[str, list[tuple[str, ...]]] = {}
-    for each in declared:
-        value = f"{shown(each.value)}. In etcd: {each.etcd}."
-        rows.setdefault(each.kind, []).append((f"`{each.name}`: {each.subject}", value, each.effect))
-    return {kind: [table(("Limit", "Value", "When it is reached"), rows[kind])] for kind in rows}
+def capacity_row(limit: limit_table.Limit) -> tuple[str, ...]:
+    remedy = limit.remedy.replace(limit_table.MORE_MEMORY, "[raise the budgets](#memory-budgets)")
+    remedy = re.sub(r"(?<=raise )--[\w-]+", r"`\g<0>`", remedy)
+    return f"`{limit.name}`: {limit.subject}", f"{shown(limit.value)}. In etcd: {limit.etcd}.", limit.effect, remedy
+
+
+def guard_line(limit: limit_table.Limit) -> str:
+    return f"- `{limit.name}`: {limit.subject}: **{shown(limit.value)}** (etcd: {limit.etcd}). {limit.effect}".rstrip()
+
+
+def tables(declared: Collection[limit_table.Limit]) -> dict[str, list[str]]:
+    """Return the table of the capacity limits, and the list of the guards. The kind is the name of its section."""
+    rows = [capacity_row(each) for each in declared if each.kind == limit_table.CAPACITY]
+    return {
+        limit_table.CAPACITY: [table(("Limit", "Value", "When it is reached", "Remedy"), rows)],
+        limit_table.GUARD: ["\n".join(guard_line(each) for each in declared if each.kind == limit_table.GUARD)],
+    }
 
 
 if __name__ == "__main__":

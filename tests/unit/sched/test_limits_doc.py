@@ -15,31 +15,29 @@ import pytest
 
 from quorate import sched
 from quorate.api import slow_calls, watch
-from quorate.auth import password, password_cache, tokens
+from quorate.auth import password, tokens
 from quorate.base.comparison import UPSTREAM_HASH_BYTES
 from quorate.base.fragmentation import DEFRAG_GAIN_PERCENT, FRAGMENTED_BYTES, FRAGMENTED_PERCENT
-from quorate.base.units import MINUTE, SECOND
+from quorate.base.units import SECOND
 from quorate.lease.lessor import MAX_TTL_S
 from quorate.mvcc import prefix_usage
 from quorate.ops.backup import store
-from quorate.ops.backup.agent import settings, snapshot_limit, upkeep
+from quorate.ops.backup.agent import settings, upkeep
 from quorate.ops.keys import export, space
 from quorate.ops.probe import auth, metrics
 from quorate.ops.repair import maintain
-from quorate.proto import LEVEL_NAME_MAX
-from quorate.runtime import backup, child, listeners, mapping
+from quorate.runtime import backup, child, mapping
 from quorate.runtime.log import writer
 from quorate.sched import limit_actions, limits, memory_limit
 from quorate.sched.budget import Budgets
 from quorate.sched.thresholds import thresholds
-from quorate.server.autopilot import absence, create_gate, defrag, fitness, growth_rule, policy
+from quorate.server.autopilot import fitness, growth_rule, policy
 from quorate.server.consensus import snapshots
-from quorate.server.logs import sampling, slow_log
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.bolt.page import MAX_KEY_SIZE
 from quorate.storage.defrag import RESERVED_BYTES as DEFRAG_RESERVED_BYTES
 from quorate.tls import verify
-from quorate.wire import client_table, traffic
+from quorate.wire import traffic
 from tests.support.metrics import DECLARED
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -62,9 +60,12 @@ OMITTED = {
     "QUEUED_CALL_BYTES", "QUEUED_READS_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "COMPRESSED_BYTES",
     "COMPRESSED_RESPONSE_BYTES", "DECOMPRESSED_BYTES", "stream_window", "connection_window", "output_high_bytes",
     "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
+    # They are the least that a client gets of an exhausted budget, and the most that it may leave unread.
+    "RESERVE_BYTES", "STRICT_RESERVE_BYTES", "SHORT_RESPONSE_BYTES", "SHORT_KEY_BYTES", "reserve_bytes", "free_streams",
+    "max_queued_bytes", "UNSENT_SHARES",
     # These are etcd's own, or the range of an argument.
     "max_frame_bytes", "min_ping_interval_ns", "max_ping_strikes", "keepalive_timeout_ns", "checks_tls_pings",
-    "TIMES_OF_MAX",
+    "keepalive_ns", "TIMES_OF_MAX",
     # These follow a flag or a constant that the page has.
     "max_concurrent_streams", "streams_grow", "HANDSHAKE_NS",
 }  # fmt: skip
@@ -74,29 +75,19 @@ def client_phrases(limits) -> list[str]:
     connection = limits.Limits(CONFIG.max_request_bytes + limits.REQUEST_OVERHEAD_BYTES)
     held_log = size(snapshots.HELD_LOGS * CONFIG.snapshot_log_bytes)
     return [
-        f"at most every {duration(limit_actions.LOG_INTERVAL_NS)} for each limit",
         f"logs `{limit_actions.MESSAGE}`",
         f"`delayed` for over {duration(limit_actions.DELAY_NS)}",
         f"never gets more than {limits.STREAMS_BASE:,} streams",
-        f"(at least {listeners.PEER_CONNECTIONS}, at most 1/4)",
         # Memory
         f"The first {len(Budgets().all)} limits are memory budgets",
         f"The default is {size(Budgets().total())}, or less",
         f"the minimum is {size(limits.MIN_TOTAL_BYTES)}",
-        f"still gets {size(connection.reserve_bytes)} of unread responses",
-        f"responses of up to {size(limits.SHORT_RESPONSE_BYTES)}, and keys of up to {size(limits.SHORT_KEY_BYTES)}",
-        f"also gets {size(limits.RESERVE_BYTES + connection.max_receive_bytes)} of requests",
-        f"as little as {size(limits.STRICT_RESERVE_BYTES)}",
         f"reads less than {size(connection.stall_bytes)} of a stream in {duration(connection.stall_ns)}",
         f"plus {size(memory_limit.AGENT_BYTES)} for the agent",
         f"{size(mapping.RESERVED_BYTES)} of addresses",
         f"1/{memory_limit.CLIENTS} to the memory budgets, and 1/{memory_limit.RAFT_LOG} to the Raft log",
-        f"which is {size(Budgets().total())} and {size(CONFIG.raft_log_bytes)}",
-        f"warns if it has less than {size(memory_limit.SMALLEST_BYTES)}",
         f"a pool of 1/{memory_limit.POOL} of the memory",
-        f"`token_waits`, up to {size(limits.TOKEN_WAITS_BYTES)}",
         f"keeps at most {held_log}, or 1/{snapshots.DATABASE_SHARES} of the database",
-        f"very long: up to {size(thresholds().count_log_bytes)}",
         # TLS handshakes
         f"sends more than {size(limits.QUICK_HANDSHAKE_BYTES)}",
         f"{verify.QUICK_SIGNATURE_CHECKS} signature checks or {verify.QUICK_NAME_CHECKS:,} name constraint checks",
@@ -112,23 +103,17 @@ def client_phrases(limits) -> list[str]:
         f"| Lease TTL | {MAX_TTL_S:,} s |",
         f"role name | {size(MAX_KEY_SIZE)} |",
         f"| Length of a password | {size(password.MAX_BYTES)} |",
-        f"keepalive ping | {duration(connection.keepalive_ns)} |",
         # Logins
-        f"up to {password_cache.ENTRIES_MAX:,} right passwords",
         f"While a member has {tokens.MANY_TOKENS:,} (",
         # Responses and watchers
-        f"more than {connection.free_streams} streams of a client",
-        f"both {size(connection.max_queued_bytes)} and 1/{limits.UNSENT_SHARES} of `unsent_responses`",
-        f"At most {limits.ACTIVE_JOBS} long operations",
+        f"at most {limits.ACTIVE_JOBS} long operations",
         f"leaves {size(limits.BACKLOG_BYTES)} and {watch.QUEUED_RESPONSES} further responses unread",
         f"merges up to {thresholds().watch_batch_revisions:,} revisions and {size(thresholds().watch_batch_bytes)}",
         f"revisions and {size(limits.WATCH_RESPONSE_BYTES)}, but",
-        f"can wait {duration(connection.stall_ns)} for each stalled client",
         f"waits up to {duration(limits.COMPACTION_WAIT_NS)} for an unsynced watcher",
         f"or {duration(limits.STALLED_WATCH_NS)} if its client reads nothing",
         f"shortens that wait to {duration(limits.STALLED_WATCH_NS)}",
         # Writes
-        f"at most {duration(limits.ADMISSION_WAIT_NS)}, or 1/{limits.ADMISSION_DEADLINE_DIVISOR} of its deadline",
         f"in use waits for at most {duration(CONFIG.request_timeout_ns)}",
     ]
 
@@ -140,29 +125,23 @@ def autopilot_phrases() -> list[str]:
         f"| {growth_rule.LIMIT_PERCENT}%, or from {growth_rule.EARLY_PERCENT}% for a fast leak",
         f"| {growth_rule.LAST_PERCENT}% | Another growing prefix",
         f"| Below {growth_rule.LIFT_PERCENT}%",
-        f"as down after {duration(absence.DOWN_NS)} of silence",
-        f"existing limits end after {duration(create_gate.EXPIRY_NS)}",
         f"- {FRAGMENTED_PERCENT}% of its database is free",
         f"the database has {FRAGMENTED_BYTES // MB} MB or {DEFRAG_GAIN_PERCENT}% of the quota",
         f"stays free for {duration(policy.LASTING_S * SECOND)}",
         f"reached {policy.FULL_PERCENT}% of the quota, and compactions have freed {DEFRAG_GAIN_PERCENT}%",
         f"({policy.COMPACT_GAIN_PERCENT}% under NOSPACE)",
-        f"reached {policy.FULL_PERCENT}% of the quota, and was not defragmented",
         f"plus 10% and up to {size(DEFRAG_RESERVED_BYTES)}",
-        f"pauses of up to {defrag.BACKOFF_MAX_NS // MINUTE} minutes",
         f"warns at {policy.WARN_PERCENT}% of the quota. If a defragmentation at {policy.FULL_PERCENT}%",
         f"until about {policy.TARGET_PERCENT}% is in use",
         f"within {policy.URGENT_S} s, it compacts from {policy.TARGET_PERCENT}% on",
         f"down to {policy.TARGET_MIN_PERCENT}% if necessary",
         f"The last {duration(CONFIG.autopilot_keep_ns)} are always kept",
         f"has {policy.ROOM_PERCENT}% of its quota left",
-        f"another member | {policy.TARGET_PERCENT}% of its quota |",
-        f"upstream etcd | {policy.OVERSHOOT_PERCENT}% of its quota |",
-        f"| {policy.OVERSHOOT_PERCENT}% of its quota plus {size(policy.OVERSHOOT_BYTES)} |",
+        f"exceeds {policy.OVERSHOOT_PERCENT}% of its quota plus {size(policy.OVERSHOOT_BYTES)}",
+        f"{policy.OVERSHOOT_PERCENT}% is enough for a voter, and {policy.TARGET_PERCENT}% for a learner",
         f"the last {duration(fitness.SPAN_NS)}, its process was stalled for {fitness.STALLED_SHARE:.0%}",
         f"fsync took {duration(fitness.FSYNC_NS)} or more",
         f"be {fitness.SLOWER_RATIO} times slower",
-        f"uses {fitness.THROTTLED_SHARE:.0%} of its cgroup's CPU quota",
         f"at least {fitness.QUOTA_RATIO} times that quota",
         f"a move less than {duration(fitness.PAUSE_NS)} ago",
         f"pause grows up to {duration(fitness.PAUSE_MAX_NS)}",
@@ -173,11 +152,8 @@ def backup_phrases() -> list[str]:
     return [
         f"snapshot interval, by default {duration(settings.SNAPSHOT_INTERVAL_S * SECOND)}",
         f"the database's size and {size(upkeep.CHANGE_BYTES_MIN)}",
-        f"further ones at most every {upkeep.AUTH_INTERVAL_S // 60} minutes",
-        f"attempts pause for up to {snapshot_limit.PAUSE_MAX_S // 60} minutes",
-        f"does not respond for {duration(backup.HUNG_NS)}",
+        f"and then at most every {upkeep.AUTH_INTERVAL_S // 60} minutes",
         f"up to {duration(backup.STOP_POLLS * child.POLL_INTERVAL_NS)} for the last upload",
-        f"after {store.RESPONSE_TIMEOUT_S} s without a response, or {store.UPLOAD_TIMEOUT_S} s for a large upload",
         f"Up to {store.RESERVE_INODES:,} inodes",
         f"| {size(store.RESERVE_BYTES)} plus twice the database's size",
         f"| {size(store.RESERVE_BYTES)}, at most 5% of the volume",
@@ -191,25 +167,18 @@ def command_and_log_phrases() -> list[str]:
         f"an upstream member more than {UPSTREAM_HASH_BYTES // MB} MB",
         f"up to {auth.MAX_SCANNED:,} users and roles from every voter, for at most {auth.MAX_SCAN_S:g} s",
         f"its last {slow_calls.KEPT} slow requests",
-        f"it keeps {slow_calls.KEPT_PER_SECOND} per second",
         f"Keys are cut after {size(traffic.KEY_BYTES_MAX)}",
-        f"at most {client_table.CLOSED_MAX:,} rows of closed connections, each for {duration(traffic.LISTS_NS)}",
         f"waits up to {space.COUNT_TIMEOUT_S / 60:g} minutes for that",
         f"more than {prefix_usage.RESULT_LEVELS_MAX:,} children",
         f"their names exceed {size(prefix_usage.RESULT_BYTES_MAX)}",
-        f"longer than {LEVEL_NAME_MAX:,} bytes",
-        f"The {space.NAMED_KEYS} largest are named",
         f"about {space.SEARCH_KEYS:,} keys or {size(space.SEARCH_BYTES)}",
         f"A file may have up to {size(export.BYTES_MAX)}",
         f"the file would exceed {size(export.BYTES_MAX)}",
-        f"keeps {maintain.KEEP_REVISIONS:,} revisions. While a member uses {maintain.TIGHT_SHARE:.0%} of its quota",
         f"a voter if {FRAGMENTED_PERCENT}% of its file is free",
         f"at least {FRAGMENTED_BYTES // MB} MB or {DEFRAG_GAIN_PERCENT}% of the quota",
         f"reached {maintain.TIGHT_SHARE:.0%} of the quota, {DEFRAG_GAIN_PERCENT}% of the quota is enough",
         f"leader with {maintain.HANDOVER_BYTES // MB} MB or more",
         f"Up to {size(writer.QUEUE_BYTES)} of lines",
-        f"about {writer.FLUSH_ALL_S + writer.FLUSH_LAST_S:g} s for the reader",
-        f"per second, {slow_log.TRACES_PER_SECOND} traces and {sampling.LINES_PER_SECOND} warnings",
     ]
 
 
