@@ -27,6 +27,7 @@ from quorate.runtime.audit import sink as audit  # noqa: E402
 
 REFERENCE = ROOT / "docs/reference"
 ALERTS = ROOT / "deploy" / "prometheus" / "etcd-alerts.yaml"
+EXPLAIN = re.compile(r"`quorate doctor --explain ([a-z-]+)`")
 PROCEDURES = {each.title: each for runbook in RUNBOOKS.values() for each in runbook.procedures}
 
 
@@ -53,7 +54,7 @@ def link(title: str) -> str:
 
 def paragraph(text: str, head: str = "", runbooks: str = "") -> str:
     """Wrap text, and turn its references to procedures, and to the runbooks on the page `runbooks`, into links."""
-    text = re.sub(r"`quorate doctor --explain ([a-z-]+)`", rf"[`\1`]({runbooks}#\1)", text)
+    text = EXPLAIN.sub(rf"[`\1`]({runbooks}#\1)", text)
     for title in PROCEDURES:
         text = text.replace(f'"{title}"', link(title))
     return wrap(text, WIDTH, head)
@@ -82,24 +83,28 @@ def alerts() -> list[str]:
     for group in yaml.safe_load(ALERTS.read_text())["groups"]:
         for rule in group["rules"]:
             notes = rule["annotations"]
-            facts = f"Severity: {rule['labels']['severity']}. Fires after {rule['for']}."
-            parts += [f"## {rule['alert']}", paragraph(f"{notes['summary']} {facts}")]
-            parts.append(paragraph(notes["runbook"], runbooks="runbooks.md"))
+            facts = f"{rule['labels']['severity'].capitalize()} after {rule['for']}."
+            # The annotation is repeated only if it tells the reader which of several runbooks applies.
+            first, *others = (each[0] for each in EXPLAIN.finditer(notes["runbook"]))
+            text = f"{notes['summary']} {facts} {notes['runbook'] if others else f'See {first}.'}"
+            parts += [f"## {rule['alert']}", paragraph(text, runbooks="runbooks.md")]
     return parts
+
+
+def with_link(step: Step) -> Step:
+    """Replace a command that only prints another runbook with a link to that runbook."""
+    command = f"`{' '.join(step.commands)}`"
+    return Step(f"{step.text} See {command}.", []) if EXPLAIN.fullmatch(command) else step
 
 
 def checks() -> list[str]:
-    rows = [(f"[`{check}`](#{check})", runbook.summary) for check, runbook in RUNBOOKS.items()]
-    parts = [table(("Check", "Finding"), rows), paragraph(CONVENTIONS)]
+    parts = [paragraph("The checks are " + ", ".join(f"[`{check}`](#{check})" for check in RUNBOOKS) + ".")]
+    parts.append(paragraph(CONVENTIONS))
     for check, runbook in RUNBOOKS.items():
-        parts += [f"### {check}", paragraph(f"**{runbook.summary}.** {runbook.meaning}")]
+        parts += [f"## {check}", paragraph(f"**{runbook.summary}.** {runbook.meaning}")]
         parts.append(paragraph(f"**Impact.** {runbook.impact}"))
-        parts += ["**Confirm**", numbered(runbook.confirm), "**Fix**", numbered(runbook.fix)]
+        parts += ["**Confirm**", numbered(runbook.confirm), "**Fix**", numbered([*map(with_link, runbook.fix)])]
     return parts
-
-
-def procedures() -> list[str]:
-    return ["\n".join(f"- {link(title)}" for title in PROCEDURES)]
 
 
 def pages() -> dict[Path, str]:
@@ -107,7 +112,7 @@ def pages() -> dict[Path, str]:
     sections = {
         REFERENCE / "metrics.md": {"metrics": metrics()},
         REFERENCE / "alerts.md": {"alerts": alerts()},
-        REFERENCE / "runbooks.md": {"checks": checks(), "procedures": procedures()},
+        REFERENCE / "runbooks.md": {"checks": checks()},
     }
     for title, procedure in PROCEDURES.items():
         path, _ = location(title)
