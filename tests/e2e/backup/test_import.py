@@ -58,7 +58,8 @@ def test_import_changes_the_prefix_skips_leases_and_deletes_nothing(member: Memb
     assert content(client) == before
 
     done = quorate(*command, "--yes")
-    assert (done.returncode, "Created 1 key and overwrote 2." in (output := done.stdout)) == (1, True)
+    output = done.stdout
+    assert (done.returncode, "Created 1 key and overwrote 2." in output) == (1, True)
     written = {b"/b/changed": (b"new", 0), b"/b/empty": (b"", 0), b"/b/\0\xff/a/": (b"\xfe\0", 0)}
     assert content(client) == before | written
     assert "Keep 4 keys unchanged." in quorate(*command).stdout

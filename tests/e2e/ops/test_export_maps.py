@@ -83,8 +83,64 @@ def test_key_may_follow_the_end_marker() -> None:
 
 
 def test_comment_and_conflict_markers_are_accepted_where_they_are_no_mistake() -> None:
-    text = 'a: # a note\nb: "" #00ff00\nc:\n#d: 1\ne: x #y\nf: |\n  =======\n'
+    text = 'a: # a note\nb: "" #00ff00\nc:\n#d: 1\ne: x # y\nf: |\n  =======\n'
     assert read(text) == {"a": "", "b": "", "c": "", "e": "x", "f": "=======\n"}
+
+
+TRAPS = [
+    *[(text, "# begins a comment") for text in ("1px #SECRET", "x\t#1", "press #", "#", "## x", "#SECRET\n  x")],
+    *[(text, "# begins a comment") for text in ("\n  #SECRET", "\n  #!SECRET\n  x", "!!str x #SECRET")],
+    *[(text, "& begins an anchor") for text in ("&SECRET", "&SECRET x", "&x 1\nc: &x 2\nd: *x", "1\n&SECRET c: 1")],
+    *[(text, "begins a block") for text in ("|", ">", ">5", "|-", "> # SECRET", "|\n\n# SECRET")],
+    *[(text, "joins the lines") for text in ("SECRET\n  x", "\n  a=SECRET\n  b=2", "w" * 80 + "\n\n  SECRET")],
+    *[(text, "U+2028") for text in ('"x \u2028 SECRET"', "x # y\u2028c: SECRET", "x\u2028SECRET", "|\n  x\u2028  y")],
+    ('"SECRET\x85"', "U+0085"),
+    ("SECRET\u2029", "U+2029"),
+    ("1\n\ufeffc: SECRET", "byte order mark"),
+    ("! SECRET", "! begins a tag"),
+]
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize(("value", "error"), TRAPS, ids=lambda text: ascii(text[-20:]))
+def test_value_that_yaml_would_cut_or_change_is_refused(value: str, error: str, newline: str) -> None:
+    with pytest.raises(ExportError, match=r"^line [234]: ") as raised:
+        read(f"a: é\nb: {value}\nz: 1\n".replace("\n", newline))
+    assert (error in str(raised.value), "SECRET" in str(raised.value)) == (True, False)
+
+
+@pytest.mark.parametrize("value", ["1px solid #fff", "&text", ">", "press #", "! x"])
+def test_quotes_that_the_error_advises_keep_the_text(value: str) -> None:
+    with pytest.raises(ExportError, match="as in KEY: 'TEXT'"):
+        read(f"a: {value}")
+    assert read(f"a: '{value}'") == {"a": value}
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        *[(text, "x") for text in ("x  # y", "x ## y", "'x' #y", "x\n#y", "x\n  #y", "# y\n  x", "!!binary eA== #y")],
+        *[(text, "x") for text in ("|- #y\n  x", "&y 'x'", "&y\n  x\nb: *y", "x # \u2028", "!!str\n  x")],
+        ("a#b&c|d>e", "a#b&c|d>e"),
+        ("|+\n", "\n"),
+        (">-\n  x\n  y", "x y"),
+        ('"x\u2028y"', "x\u2028y"),
+    ],
+)
+def test_value_that_has_only_one_meaning_is_accepted(text: str, value: str) -> None:
+    assert read(f"a: {text}\n")["a"] == value
+
+
+def test_file_that_another_program_has_wrapped_is_accepted() -> None:
+    rng = random.Random(1)
+    values = {"k" * length: " ".join("w" * rng.randrange(1, 30) for _ in range(30)) for length in range(1, 140)}
+    for flow in (False, True):
+        assert read(yaml.safe_dump(values, default_flow_style=flow)) == values
+
+
+def test_revert_reads_values_as_earlier_releases_have_imported_them() -> None:
+    text = "a: x #y\nb: &c d\nc: |\nd: x\n  y\ne: x\u2029"
+    assert list(read_export(text.encode(), is_revert=True).values.values()) == [b"x", b"d", b"", b"x y", b"x"]
 
 
 def test_scalar_is_the_text_that_was_typed() -> None:
@@ -135,6 +191,7 @@ def test_export_that_is_cut_anywhere_is_refused() -> None:
         ("a: 1\n---\nb: 2\n", "line 2: a second YAML document"),
         ("a: 1\nb: !SECRET x\n", "line 2: ! begins a tag"),
         ("a: !SECRET!x y\n", "line 1: invalid YAML"),
+        ("{a: 1,SECRET}", "line 1: an entry between braces"),
         ("!!set {a}", "line 1: the map has an unknown tag"),
         ("a: *SECRET\n", "line 1: * begins an alias"),
         ("a: !!binary SECRET!\n", "line 1: the text after !!binary is not base64"),

@@ -113,7 +113,7 @@ def _is_from_etcdctl(document: Any) -> bool:
 
 
 def _read_map(text: str, source: bytes, destination: bytes, is_json: bool, is_revert: bool) -> Export:
-    export, reader = Export(), MapReader(text, BYTES_MAX, allows_tight_comments=is_revert)
+    export, reader = Export(), MapReader(text, BYTES_MAX, allows_traps=is_revert)
     try:
         for key, value, position in reader.entries(is_json):
             try:

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import yaml
 
 from quorate.ops.keys.map_writer import END_MARKER, HEADER
+from quorate.ops.keys.yaml_traps import BINARY, QUOTE, TrapError, checked_events, parse
 
 CUT_SHORT: Final = (
     f"the export was cut short: it lacks the line {END_MARKER!r}; export again. If an editor such as yq has removed "
@@ -21,14 +22,12 @@ CUT_SHORT: Final = (
 
 _TAG: Final = "tag:yaml.org,2002:"
 _NESTED: Final = "a nested map or list cannot be imported; write each key in full, as in {}. To store it as text, {}"
-_QUOTE: Final = "put the text in quotes"
 _MARKS: Final = re.compile(
     rf"(?:^|(?<=\r))[ \t]*+(?:{HEADER} (prefix|key) ([^\r\n]*)|{END_MARKER}[ \t]*+(?=[\r\n]))", re.MULTILINE
 )
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]")
 _QUOTED_INPUT: Final = re.compile(r", but (found|got).*|(?<=character) ['\"].*['\"]|(?<=handle) .*|codec .*")
 _EMPTY_MAP: Final = re.compile(rf"^({HEADER}[^\r\n]*+\r?\n?)\{{\}}(?=[\r\n])", re.MULTILINE)
-_TIGHT_COMMENT: Final = re.compile(r"[ \t]*+#\S")
 _JSON_TOKEN: Final = re.compile(r'[{\["]|[^\s,:}]+')
 
 
@@ -50,15 +49,15 @@ class Exported(NamedTuple):
 class MapReader:
     """Reads one text. Its methods raise MapError.
 
-    YAML takes `key: #00ff00` for an empty value and a comment. That is refused, unless `allows_tight_comments`.
+    YAML takes `key: #00ff00` for an empty value and a comment. Such `yaml_traps` are refused, unless `allows_traps`.
     """
 
-    def __init__(self, text: str, bytes_max: int, allows_tight_comments: bool) -> None:
+    def __init__(self, text: str, bytes_max: int, allows_traps: bool) -> None:
         self.exported: Exported | None = None  # valid after the last entry
         text = _EMPTY_MAP.sub(r"\1  ", text, count=1)  # keys may have been added to an empty export
         self._text = text if text.endswith("\n") else text + "\n"  # or a last block scalar would lose its line break
         self._bytes_max = bytes_max
-        self._allows_tight_comments = allows_tight_comments
+        self._allows_traps = allows_traps
         self._marks = _MARKS.finditer(self._text)
         self._mark = next(self._marks, None)
         self._has_ended = False
@@ -122,7 +121,7 @@ class MapReader:
             elif event.anchor in anchors:
                 yield anchors[event.anchor], at
             else:
-                raise self.error_at(at, f"* begins an alias, but no earlier key or value has that anchor; {_QUOTE}")
+                raise self.error_at(at, f"* begins an alias, but no earlier key or value has that anchor; {QUOTE}")
         self._pass_marks(len(self._text), len(self._text))
         if self.exported and not self._has_ended:
             raise MapError(CUT_SHORT)
@@ -134,9 +133,11 @@ class MapReader:
             raise self.error_at(found.start(), "YAML forbids control characters; use an escape in double quotes")
         at = 0
         try:
-            for event in yaml.parse(self._text, getattr(yaml, "CBaseLoader", yaml.BaseLoader)):
+            for event in parse(self._text) if self._allows_traps else checked_events(self._text):
                 at = event.end_mark.index if event.end_mark else at
                 yield event
+        except TrapError as error:
+            raise self.error_at(error.at, str(error)) from None
         except (yaml.MarkedYAMLError, ValueError, OverflowError) as error:  # the last two for an escape beyond Unicode
             problem = "found an invalid escape"
             if isinstance(error, yaml.MarkedYAMLError):
@@ -144,7 +145,7 @@ class MapReader:
                 mark = error.context_mark if is_unclosed else error.problem_mark
                 at, problem = mark.index if mark else at, _QUOTED_INPUT.sub("", error.problem or "")
             raise self.error_at(
-                at, f"invalid YAML ({problem}); expected KEY: VALUE, with special text in quotes"
+                at, f"invalid YAML ({problem}); expected KEY: VALUE, with special text in quotes, as in KEY: 'TEXT'"
             ) from None
 
     def _check_root(self, event: Any, at: int) -> None:
@@ -157,13 +158,10 @@ class MapReader:
             raise self.error_at(at, "expected a map, with lines such as KEY: VALUE")
 
     def _bytes_of(self, event: Any, at: int) -> bytes:
-        is_omitted = not event.value and not event.style
-        if is_omitted and not self._allows_tight_comments and _TIGHT_COMMENT.match(self._text, event.end_mark.index):
-            raise self.error_at(at, f'# begins a comment, so the value is empty; {_QUOTE}, or write "" before the #')
         if event.tag in (None, f"{_TAG}str"):
             return self._encode(event.value, at)
-        if event.tag != f"{_TAG}binary":
-            raise self.error_at(at, f"! begins a tag, and only !!binary and !!str are known; {_QUOTE}")
+        if event.tag != BINARY:
+            raise self.error_at(at, f"! begins a tag, and only !!binary and !!str are known; {QUOTE}")
         try:
             return b64decode("".join(event.value.split()), validate=True)
         except ValueError:
