@@ -34,7 +34,7 @@ CONSOLE: Final = (
         "Masking fails for a password that is not valid UTF-8, and the console shows it in the error message.",
         Suite("tests/e2e/console/test_redact.py::test_secrets_in_other_encodings_are_hidden"),
         (
-            Edit("console/redact.py", 'str(value).encode(errors="surrogateescape")', "str(value).encode()"),
+            Edit("ops/keys/redact.py", 'str(value).encode(errors="surrogateescape")', "str(value).encode()"),
             Edit("ops/keys/rendering.py", "{type(error).__name__}", "{error!r}"),
         ),
     ),

@@ -10,6 +10,6 @@ Reading order:
 - `health`, `members` and `autopilot` supply the Overview and Members pages; `pool` keeps a client for each member.
 - `fallback` chooses other members if the given endpoints stop.
 - `live`, `space`, `leases`, `users`, `clients`, `audit` and `backups` each supply the page of that name.
-- `display` renders values and diffs, using `redact` to mask secrets and `escaping` to escape unsafe Unicode.
+- `display` renders values and diffs, with the masks of `ops.keys.redact`; `escaping` escapes unsafe Unicode.
 - `static/` is the front end, starting at `main.js`. It has no build step.
 """

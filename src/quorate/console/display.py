@@ -8,10 +8,11 @@ from typing import Any
 from quorate.base import child_bugs
 from quorate.client import KeyValue
 from quorate.console.escaping import escape_for_diff, escape_stacked_marks
-from quorate.console.redact import masked, redact, with_repeated
 from quorate.console.urls import quote_key
-from quorate.ops.keys.kubernetes import ENCRYPTED, decompress, read_json
+from quorate.ops.keys.kubernetes import decompress, read_json
 from quorate.ops.keys.linediff import changes
+from quorate.ops.keys.masked_values import render_masked
+from quorate.ops.keys.redact import masked, redact, with_repeated
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, Rendered, hex_lines, in_order, render
 
 SHOWN_CHARACTERS = 200_000  # of a value, unless the request asks for the whole value
@@ -61,10 +62,7 @@ def _readable(key: bytes, data: bytes, reveal: bool) -> Rendered:
     def hide(found: Any) -> Any:
         return found if reveal else redact(found, key.decode(errors="replace"))
 
-    found = render(data, hide)
-    # the value could not be parsed, so its secrets cannot be located
-    if found.note and not reveal and not data.startswith(ENCRYPTED):
-        return Rendered(TEXT, masked(data) + "\n", found.note)
+    found = render(data) if reveal else render_masked(key, data)
     if found.form != JSON:
         return found
     plain, stored = render(data).text, decompress(data).decode()

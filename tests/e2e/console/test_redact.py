@@ -8,9 +8,10 @@ import pytest
 from quorate.base.protowire import bytes_field
 from quorate.client import KeyValue
 from quorate.console import display
-from quorate.console.redact import masked, names_secret, redact
 from quorate.ops.keys.kubernetes import PROTOBUF, read_json
+from quorate.ops.keys.redact import masked, redact
 from quorate.ops.keys.rendering import render
+from quorate.ops.keys.secret_text import names_secret
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
@@ -66,7 +67,7 @@ def test_key_name_decides_whether_a_plain_value_is_masked(key: str, hidden: bool
 
 
 def test_mask_labels_the_length_and_the_fingerprint() -> None:
-    assert masked("0123456789")[:-4] == "••••••••  10 bytes, fingerprint "
+    assert masked("0123456789")[:-8] == "••••••••  10 bytes, fingerprint "
 
 
 def test_numeric_secrets_are_masked() -> None:
@@ -204,7 +205,7 @@ def test_each_field_name_is_checked_only_once(monkeypatch: pytest.MonkeyPatch) -
         seen.append(name)
         return names_secret(name, *rest)
 
-    monkeypatch.setattr("quorate.console.redact.names_secret", recording)
+    monkeypatch.setattr("quorate.ops.keys.redact.names_secret", recording)
     assert "hidden" not in str(redact(found, "/app/a"))
     assert seen == ["a", *found, *next(iter(found.values()))]
 
@@ -220,7 +221,7 @@ def test_nested_json_strings_are_parsed_a_bounded_number_of_times(monkeypatch: p
         read.append(given)
         return read_json(*given)
 
-    monkeypatch.setattr("quorate.console.redact.read_json", recording)
+    monkeypatch.setattr("quorate.ops.keys.redact.read_json", recording)
     shown = redact(text, "/app/a")
     assert "hidden" not in shown
     assert (len(read) < 20, len(shown) < len(text)) == (True, True)

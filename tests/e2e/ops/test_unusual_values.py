@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from quorate.base.protowire import bytes_field, message_field
-from quorate.console.redact import redact
 from quorate.ops.keys.kubernetes import PROTOBUF, read_value
+from quorate.ops.keys.redact import redact
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, Rendered, difference, document, render
 
 CRD = '{"apiVersion":"apiextensions.k8s.io/v1beta1","kind":"CustomResourceDefinition","metadata":{}'

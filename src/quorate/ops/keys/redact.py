@@ -1,8 +1,8 @@
-"""Mask the secrets in a value until the user reveals them.
+"""Mask the secrets in a value, for the console and for every --diff.
 
 Masked are the data of Kubernetes Secrets, fields and environment variables with names such as `password`, private keys,
 passwords in URLs, and the whole value of a key with such a name. JSON embedded in a string is searched too, because
-`kubectl apply` stores such a copy in each object.
+`kubectl apply` stores such a copy in each object. `secret_text` searches all other text.
 
 The mask shows the secret's length and a short fingerprint, so that a change is visible. The fingerprint is keyed with a
 random per-process key, so it cannot be used to guess the secret.
@@ -16,45 +16,21 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.ops.keys.kubernetes import JSON_SPACES, read_json
+from quorate.ops.keys.secret_text import SECRET_WORD, names_secret, secret_spans
 
+KUBERNETES_SECRETS: Final = "/registry/secrets/"
 TEXTS_MAX: Final = 5  # maximum nesting of JSON in strings; each level doubles the backslashes
 _KEY: Final = secrets.token_bytes(16)
-_NAME: Final = re.compile(
-    r"""(?xi) passw(or)?d | passphrase | pwd | secret | credential | private.?key | api.?key | access.?key | token
-    | (?<![a-z]) pass (?![a-z]) | (?-i: [a-z]Pass(?![a-z]) | [A-Z](?<!BY)PASS(?![A-Z]))  # dbPass and PGPASS"""
-)
-_HEADER: Final = re.compile(r"(proxy-)?authorization|(set-)?cookie", re.I)
-_REFERENCE: Final = re.compile(
-    r"""(?x) ( (?<![A-Za-z]) | (?<=[a-z\d])(?=[A-Z]) )  # a whole word, as in token_ttl and secretName
-    (?i: names? | namespace | refs? | uid | path | file | type | class | provider | mode | seconds | ttl | length
-    | count ) $"""
-)
-_IN_TEXT: Final = re.compile(
-    r"""(?xs) -----BEGIN\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- .*? (-----END\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- | \Z)
-    | (?<=://) [^/@\s:]* : (?!\d+[/?\#]) ((?!://)\S)+ (?=@)"""  # a port is no password, which may have / and @
-)
-# A field and its value in malformed JSON, which may itself be inside a JSON string. A value that is an object does not
-# match: its fields are examined one by one.
-_FIELD: Final = re.compile(r"""(?x) (?<!\\) (\\*") (?P<name> [^"\\]+) \1 \s* : \s*""")
-_VALUE: Final = re.compile(r"""(?xs) (\\*") .*? ( (?<!\\) \1 | \Z ) | \[ [^\[\]{}]* \]? | [^\s"\\,\[\]{}]+""")
 # The apiVersion of built-in Kubernetes objects. In these, an object named like a secret only refers to one.
 _REFERRING: Final = re.compile(r"(\w+/|[\w.]+\.k8s\.io/)?v\w+")
-
-
-def names_secret(name: str, value: Any = "", within: bool = False) -> bool:
-    """Return whether a field with this name probably holds a secret, as opposed to a reference to one.
-
-    `within` means that an enclosing field is named like a secret.
-    """
-    is_header = not isinstance(value, dict) and _HEADER.fullmatch(name) is not None
-    return (within or is_header or _NAME.search(name) is not None) and _REFERENCE.search(name) is None
 
 
 def redact(found: Any, key: str) -> Any:
     """Mask the secrets in `found`, the result of `read_value` for `key`."""
     is_object = isinstance(found, dict) and "apiVersion" in found and "kind" in found
     name = key.rpartition("/")[2]
-    secret = names_secret(name) or (_NAME.search(name) is None and _NAME.search(key) is not None)
+    secret = names_secret(name) or (SECRET_WORD.search(name) is None and SECRET_WORD.search(key) is not None)
+    secret = secret or key.startswith(KUBERNETES_SECRETS)
     return _whole(found) if secret and not is_object else _fields(found)
 
 
@@ -75,10 +51,10 @@ def _fields(found: Any, secret: bool = False, refers: bool = False, depth: int =
     if isinstance(found, dict):
         if "apiVersion" in found and "kind" in found:
             refers = _REFERRING.fullmatch(str(found["apiVersion"])) is not None
-            if found["kind"] == "Secret":
-                return _secret(found, depth)
-            if found["kind"] == "SecretList" and isinstance(found.get("items"), list):
-                return {**found, "items": [_secret(each, depth) for each in found["items"]]}
+        if found.get("kind") == "Secret":
+            return _secret(found, depth)
+        if found.get("kind") == "SecretList" and isinstance(found.get("items"), list):
+            return {**found, "items": [_secret(each, depth) for each in found["items"]]}
         within = secret and not refers
         holds_secret = isinstance(found.get("name"), str) and names_secret(found["name"])
         return {
@@ -107,7 +83,11 @@ def _in_text(text: str, depth: int) -> str:
             if shown == found == read_json(text, with_repeated):  # `found` has only the last of any duplicate fields
                 return text
             return json.dumps(shown, ensure_ascii=False, separators=(",", ":"))
-    return _IN_TEXT.sub(lambda secret: masked(secret[0]), _in_fields(text))
+    parts, at = [], 0
+    for start, end in secret_spans(text):
+        parts += [text[at:start], masked(text[start:end])]
+        at = end
+    return "".join([*parts, text[at:]])
 
 
 def with_repeated(fields: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -116,19 +96,6 @@ def with_repeated(fields: list[tuple[str, Any]]) -> dict[str, Any]:
     for name, value in fields:
         found.setdefault(name, []).append(value)
     return {name: values if len(values) > 1 else values[0] for name, values in found.items()}
-
-
-def _in_fields(text: str) -> str:
-    """Mask the values that follow secret field names in text that is not valid JSON."""
-    parts, end = [], 0
-    for field in _FIELD.finditer(text):
-        if field.start() < end or not names_secret(field["name"]):
-            continue
-        value = _VALUE.match(text, field.end())
-        if value is not None and value[0].strip('\\"') not in ("", "null", "true", "false"):
-            parts += [text[end : value.start()], masked(value[0])]
-            end = value.end()
-    return "".join([*parts, text[end:]])
 
 
 def _secret(found: Any, depth: int) -> Any:
@@ -146,5 +113,5 @@ def _secret(found: Any, depth: int) -> Any:
 def masked(value: Any) -> str:
     """Return the mask for a secret."""
     data = value if isinstance(value, bytes) else str(value).encode(errors="surrogateescape")
-    mark = hashlib.blake2b(data, key=_KEY, digest_size=2).hexdigest()
+    mark = hashlib.blake2b(data, key=_KEY, digest_size=4).hexdigest()
     return f"••••••••  {len(data)} bytes, fingerprint {mark}"

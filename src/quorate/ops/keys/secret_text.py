@@ -1,0 +1,190 @@
+"""Recognize the names of secrets, and locate secrets in a text without parsing it, because it may be malformed.
+
+The text can be YAML, INI, TOML, `.env`, a connection string, a command line, or JSON that does not parse. Any client
+may have written it, so each pattern takes linear time: it starts only at the beginning of a word or a line, and what a
+value's pattern has matched is not searched again.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+Span = tuple[int, int]
+
+SECRET_WORD: Final = re.compile(
+    r"""(?xi) passw(or)?d | passphrase | pwd | secret (?!ar[iy]) | credential | client-key-data
+    | (private | api | access | account | encryption | master | signing) .? key
+    | (?<!max) (?<!max.) token (?! iz | .? (ur[il] | endpoint))
+    | (?<![a-z]) pass (?![a-z]) | (?-i: [a-z]Pass(?![a-z]) | [A-Z](?<!BY)PASS(?![A-Z]))  # dbPass and PGPASS"""
+)
+_HEADER: Final = re.compile(r"(proxy-)?authorization|(set-)?cookie", re.I)
+_REFERENCE: Final = re.compile(
+    r"""(?x) ( (?<![A-Za-z]) | (?<=[a-z\d])(?=[A-Z]) )  # a whole word, as in token_ttl and secretName
+    (?i: names? | namespace | refs? | uid | path | file | dir | type | class | provider | mode | policy | seconds | ttl
+    | timeout | interval | lifetime | expiry | expiration | length | size | limit | count ) $"""
+)
+_SHAPES: Final = (
+    re.compile(
+        r"""(?xs) (?P<secret> -----BEGIN\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- .*?
+        (-----END\ [A-Z ]*PRIVATE\ KEY(\ BLOCK)?----- | \Z) )"""
+    ),
+    # In a URL. A port is no password, which may have / and @.
+    re.compile(r"(?x) :// (?P<secret> [^/@\s:]* : (?!\d+[/?\#]) ((?!://)\S)+ ) (?=@)"),
+    re.compile(r"(?x) (?<!\S) [^\s:]*+ : (?!//) (?P<secret> \S+ ) @ (tcp[46]?\( | unix\( | /)"),  # Go's MySQL driver
+    re.compile(r"(?x) jdbc:oracle: \w++ : [^\s/@:]++ / (?P<secret> [^\s@]{1,200}+ ) @"),
+    re.compile(  # a section of INI or TOML
+        r"(?xmi) ^ \[ (secrets | credentials | passwords) \] \r? \n (?P<secret> (?!\[) .*+ (\n (?!\[|\Z) .*+)*+ )"
+    ),
+)
+# A field and its value in malformed JSON, which may itself be inside a JSON string. A value that is an object does not
+# match: its fields are examined one by one.
+_FIELD: Final = re.compile(r"""(?x) (?<!\\) (\\*") (?P<name> [^"\\]+) \1 \s* : \s*""")
+_VALUE: Final = re.compile(r"""(?xs) (\\*") .*? ( (?<!\\) \1 | \Z ) | \[ [^\[\]{}]* \]? | [^\s"\\,\[\]{}]+""")
+
+# `name=` or `name:`. It either begins a line, after `lead`, or follows other text, which may end with a `separator`.
+_SETTING: Final = re.compile(
+    r"""(?xm) (?: ^ (?P<lead> [ \t]*+ (?: (?: - | export ) [ \t]++ )*+ (?P<comment> [\#;]++ [ \t]*+ )?+ )
+        | (?P<separator> [;?&{,] ) [ \t]*+ | (?<![\w./-]) )
+    (?P<quote> ["']?+ ) (?P<name> [\w./-]++ ) ["'\]]{0,2}+ [ \t]*+ (?P<sign> =>? (?!=\ ) | :=? ) (?P<space> [ \t]*+ )"""
+)
+_QUOTED: Final = r"""(?s: "{3} .*? (?: "{3} | \Z ) | '{3} .*? (?: '{3} | \Z )
+    | (?: " (?: [^"\\] | \\. )*+ "?+ | ' (?: [^'\\] | \\. )*+ '?+ )++ )"""
+_LINE: Final = re.compile(rf"(?x) (?: {_QUOTED} | \[ \r? \n [^\]]*+ )?+ (?: \\ \r? \n | [^\r\n] )*+")
+_WORD: Final = re.compile(rf"(?x) {_QUOTED}?+ (?: \\. | \S )*+")
+_FLOW_ITEM: Final = re.compile(rf"(?x) {_QUOTED} | \[ [^\]]*+ \]?+ | \{{ [^}}]*+ \}}?+ | (?: [^,}}\r\n] | ,(?=\S) )*+")
+_NAME: Final = re.compile(r"""["']?+[\w.-]*+""")
+_PARAMETER: Final = re.compile(rf"(?x) {_QUOTED}?+ [^&\s]*+")
+_AFTER_SEPARATOR: Final = {
+    ";": re.compile(rf"(?x) (?: {_QUOTED} | \{{ (?: [^}}] | \}}\}} )*+ )?+ [^;\r\n]*+"),  # ODBC and ADO.NET
+    "?": _PARAMETER,
+    "&": _PARAMETER,
+    "{": _FLOW_ITEM,
+    ",": _FLOW_ITEM,
+}
+_NEXT_LINE: Final = re.compile(r"(?x) (?: [ \t]*+ \r? \n )++ (?P<indent> [ \t]*+ ) (?P<text> [^\r\n]++ )")
+_NESTED_FIELD: Final = re.compile(r"""(?x) (?: -\ ++ )*+ ["']?+ (?P<name> [\w./-]++ ) ["']?+ : (?: [ \t]++ | $ )""")
+_NO_VALUE: Final = re.compile(r"(?x) (?: \#[ \t] [^\r\n]*+ )?+ (?= [\r\n] | \Z )")
+_HARMLESS: Final = re.compile(
+    r"""(?xi) (["']?) (true | false | yes | no | on | off | null | none | ~ | \[\] | \{\}
+    | \$\{\w++\} | \$\(\w++\) | \{\{ \ *+ \. [\w.]++ \ *+ \}\})? \1 [,;]? ([ \t]++ \#\ .*+)?"""
+)
+_KIND_SECRET: Final = re.compile(r"""kind["']? *+: *+["']?Secret(List)?\b""")
+_OF_SECRET: Final = re.compile(r"""\b(apiVersion["']? *+: *+["']?v1\b|(data|stringData)["']? *+:)""")
+
+
+def names_secret(name: str, value: Any = "", within: bool = False) -> bool:
+    """Return whether a field with this name probably holds a secret, as opposed to a reference to one.
+
+    `within` means that an enclosing field is named like a secret.
+    """
+    is_header = not isinstance(value, dict) and _HEADER.fullmatch(name) is not None
+    return (within or is_header or SECRET_WORD.search(name) is not None) and _REFERENCE.search(name) is None
+
+
+def has_kubernetes_secret(text: str) -> bool:
+    """Return whether a text seems to have the manifest of a Secret, and not only a reference to one."""
+    return _KIND_SECRET.search(text) is not None and _OF_SECRET.search(text) is not None
+
+
+def secret_spans(text: str) -> list[Span]:
+    """Return the positions of the secrets in a text, in order and without overlaps."""
+    if has_kubernetes_secret(text):
+        return [(0, len(text))]
+    found = [each.span("secret") for shape in _SHAPES for each in shape.finditer(text) if each["secret"]]
+    if SECRET_WORD.search(text) or _HEADER.search(text):
+        found += [*_in_fields(text), *_in_settings(text)]
+    spans: list[Span] = []
+    for start, end in sorted(found):
+        if spans and start < spans[-1][1]:
+            spans[-1] = spans[-1][0], max(end, spans[-1][1])
+        else:
+            spans.append((start, end))
+    return spans
+
+
+def _in_fields(text: str) -> Iterator[Span]:
+    """Yield the values that follow secret field names in text that is not valid JSON."""
+    end = 0
+    for field in _FIELD.finditer(text):
+        if field.start() < end or not names_secret(field["name"]):
+            continue
+        value = _VALUE.match(text, field.end())
+        if value is not None and value[0].strip('\\"') not in ("", "null", "true", "false"):
+            yield value.span()
+            end = value.end()
+
+
+def _in_settings(text: str) -> Iterator[Span]:
+    """Yield the values of settings with secret names, and the `value` that follows `name: DB_PASSWORD`."""
+    at, follows_name = 0, False
+    while setting := _SETTING.search(text, at):
+        at, name = setting.end(), setting["name"]
+        is_secret = follows_name if name == "value" else names_secret(name)
+        follows_name = name == "name" and names_secret(text[at : _end(_NAME, text, at)].lstrip("\"'"))
+        if not is_secret or not _is_setting(setting):
+            continue
+        if setting["lead"] is None or setting["comment"]:
+            end = _end(_pattern_of(setting), text, at)
+            yield from _unless_harmless(text, at, end)
+        elif setting["sign"] == ":" and _NO_VALUE.match(text, at):
+            at = _end(_LINE, text, at)
+            end = _below(text, at, len(setting["lead"]), has_items=True)
+            yield from _in_block(text, at, end)
+        else:
+            end = _below(text, _end(_LINE, text, at), len(setting["lead"]))
+            yield from _unless_harmless(text, at, end)
+        at = end
+
+
+def _is_setting(found: re.Match[str]) -> bool:
+    """Tell `password:x` from `token-service:8080` and from a part of a URL. JSON's fields are left to `_in_fields`."""
+    begins_line = found["lead"] is not None
+    if found["sign"] != ":":
+        return True
+    if found["quote"] == '"':
+        return begins_line
+    if found["space"] or found.string[found.end() : found.end() + 1] in ("'", '"', "\r", "\n"):
+        return True
+    return begins_line and any(word.end() == len(found["name"]) for word in SECRET_WORD.finditer(found["name"]))
+
+
+def _pattern_of(setting: re.Match[str]) -> re.Pattern[str]:
+    """Return the pattern for the value of a setting that follows other text on its line."""
+    pattern = _AFTER_SEPARATOR.get(setting["separator"])
+    if pattern and not (pattern is _PARAMETER and setting["space"]):
+        return pattern
+    return _LINE if setting["space"] or setting["comment"] else _WORD
+
+
+def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
+    found = pattern.match(text, at)
+    return found.end() if found else at
+
+
+def _below(text: str, at: int, column: int, has_items: bool = False) -> int:
+    """Return the end of the lines after `at` that are indented beyond a column, or are items of a list in it."""
+    while line := _NEXT_LINE.match(text, at):
+        depth = len(line["indent"]) + (has_items and line["text"].startswith("- "))
+        if depth <= column and not (has_items and line["text"].startswith("#")):
+            break
+        at = line.end()
+    return at
+
+
+def _in_block(text: str, at: int, end: int) -> Iterator[Span]:
+    """Yield the values in the YAML below a secret name. The names of fields stay visible, as do references."""
+    while at < end and (line := _NEXT_LINE.match(text, at)):
+        at, start = line.end(), line.start("text")
+        if field := _NESTED_FIELD.match(text, start, at):
+            start = field.end()
+            if start == at or not names_secret(field["name"], within=True):
+                continue
+            at = _below(text, at, field.start("name") - line.start("indent"))
+        yield from _unless_harmless(text, start, at)
+
+
+def _unless_harmless(text: str, start: int, end: int) -> Iterator[Span]:
+    """Yield a value, unless it is empty, a switch, or a placeholder such as ${NAME}."""
+    value = text[start:end].rstrip()
+    if not _HARMLESS.fullmatch(value):
+        yield start, start + len(value)
