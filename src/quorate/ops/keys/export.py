@@ -34,6 +34,11 @@ _OR_MAP: Final = ", or a YAML or JSON map of keys to values"
 _JSON_START: Final = re.compile(r'\s*+(\[|\{\s*+("|\}|\Z))')
 _CONFLICT: Final = re.compile(r"^(?:<{7} |>{7} |\|{7} |={7}\r?$)", re.MULTILINE)  # git's markers
 _OTHER_OUTPUT: Final = re.compile(r'"ClusterID" : \d|Error: [^\n]*+\s*+\Z')  # of etcdctl; both are valid YAML maps
+_PASTED: Final = (  # causes that a parser's error does not name
+    (re.compile(r"^```", re.MULTILINE), "``` is a code fence of Markdown; remove the line"),
+    (re.compile(r"\A\s*+// "), "JSON and YAML have no // comments; remove the line"),
+    (re.compile(r"^[^\s:#]++:\xa0", re.MULTILINE), "a no-break space follows the colon; type an ordinary space"),
+)
 
 
 class ExportError(Exception):
@@ -88,8 +93,7 @@ def read_export(data: bytes, source: bytes = b"", destination: bytes = b"", is_r
     """
     text = _text_of(data)
     if conflict := _CONFLICT.search(text):
-        line = 1 + text.count("\n", 0, conflict.start())
-        raise ExportError(f"line {line}: the file has a merge conflict; resolve it, and remove its markers")
+        raise _error_at(conflict, "the file has a merge conflict; resolve it, and remove its markers")
     if _JSON_START.match(text) or _OTHER_OUTPUT.match(text):
         document = _parse(text)
         if _is_from_etcdctl(document):
@@ -102,6 +106,11 @@ def read_export(data: bytes, source: bytes = b"", destination: bytes = b"", is_r
     if export.outside.count and not export.values and not export.leased.count:
         raise ExportError(f"no key has the prefix {_show(source)}; the first key is {_show(export.outside.named[0])}")
     return export
+
+
+def _error_at(found: re.Match[str], problem: str) -> ExportError:
+    line = 1 + found.string.count("\n", 0, found.end() - 1)
+    return ExportError(f"line {line}: {problem}")
 
 
 def _is_from_etcdctl(document: Any) -> bool:
@@ -121,6 +130,9 @@ def _read_map(text: str, source: bytes, destination: bytes, is_json: bool, is_re
             except ExportError as error:
                 raise reader.error_at(position, str(error)) from None
     except MapError as error:
+        for pattern, problem in _PASTED:
+            if found := pattern.search(text):
+                raise _error_at(found, problem) from None
         if isinstance(error, NoMapError):
             _fields_of(_parse(text), "the file")  # raises the error that names all formats
         raise ExportError(str(error)) from None
