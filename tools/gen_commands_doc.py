@@ -36,7 +36,7 @@ def markdown(text: str) -> str:
 
 
 def sentence(text: str) -> str:
-    return markdown(text[0].upper() + text[1:].partition(". Use `")[0].removesuffix(".") + ".")
+    return markdown(text.removesuffix(".") + ".")
 
 
 def default(flag: Flag) -> str:
@@ -98,11 +98,8 @@ def usage(name: str, command: Command) -> str:
 
 def overview(commands: Iterable[tuple[str, Command]]) -> list[str]:
     """Return a table with one row for each command."""
-    rows = [
-        (f"`{usage(name, command)}`", sentence(command.short), flag_names(own_flags(command), command.required))
-        for name, command in commands
-    ]
-    return [table(("Command", "Description", "Flags"), rows)]
+    rows = [(f"`{usage(name, each)}`", flag_names(own_flags(each), each.required)) for name, each in commands]
+    return [table(("Command", "Flags"), rows)]
 
 
 def described(commands: Sequence[tuple[str, Command]]) -> Iterator[str]:
