@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import Any, Literal
 
 from quorate.base.arguments import checked
-from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, deleted_span, span
+from quorate.client.ranges import Data, LeaseId, as_bytes, as_lease_id, compared_key, deleted_span, span
 from quorate.proto import rpc_pb2 as pb
 
 Operator = Literal["=", "==", "!=", ">", "<"]
@@ -86,29 +86,31 @@ def nested(
 def value(key: Data, operator: Operator, wanted: Data) -> pb.Compare:
     """Compare a key's value."""
     result = _RESULTS[operator]
-    return pb.Compare(result=result, target=pb.Compare.VALUE, key=as_bytes(key), value=as_bytes(wanted))
+    return pb.Compare(result=result, target=pb.Compare.VALUE, key=compared_key(key), value=as_bytes(wanted))
 
 
 @checked
 def version(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare a key's version: the number of writes since its creation, or 0 if it does not exist."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.VERSION, key=as_bytes(key), version=wanted or 0)
+    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.VERSION, key=compared_key(key), version=wanted or 0)
 
 
 @checked
 def create_revision(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare the revision at which a key was created, which is 0 if it does not exist."""
     result = _RESULTS[operator]
-    return pb.Compare(result=result, target=pb.Compare.CREATE, key=as_bytes(key), create_revision=wanted or 0)
+    return pb.Compare(result=result, target=pb.Compare.CREATE, key=compared_key(key), create_revision=wanted or 0)
 
 
 @checked
 def mod_revision(key: Data, operator: Operator, wanted: int | None) -> pb.Compare:
     """Compare the revision of a key's last write, which is 0 if it does not exist."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.MOD, key=as_bytes(key), mod_revision=wanted or 0)
+    result = _RESULTS[operator]
+    return pb.Compare(result=result, target=pb.Compare.MOD, key=compared_key(key), mod_revision=wanted or 0)
 
 
 @checked
 def lease(key: Data, operator: Operator, wanted: LeaseId | None) -> pb.Compare:
     """Compare the ID of the lease that a key is attached to, which is 0 if it has none."""
-    return pb.Compare(result=_RESULTS[operator], target=pb.Compare.LEASE, key=as_bytes(key), lease=as_lease_id(wanted))
+    result = _RESULTS[operator]
+    return pb.Compare(result=result, target=pb.Compare.LEASE, key=compared_key(key), lease=as_lease_id(wanted))

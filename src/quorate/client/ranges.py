@@ -1,6 +1,17 @@
 """Converts keys, ranges, prefixes and leases to the fields of a request."""
 
+lazy from quorate.client.errors import LeaseLostError
+
 Data = bytes | str
+
+
+class NoKey(bytes):
+    """The `key` of a lock or election that is not held. It is empty, which programs test for.
+
+    A comparison uses `last` instead, the key that was held last, so that a fenced write fails its comparison.
+    """
+
+    last = b""
 
 
 class AnyLease:
@@ -25,6 +36,17 @@ def as_bytes(data: Data | None, name: str = "key") -> bytes:
     if isinstance(data, bytes):
         return data
     raise TypeError(f"{name} must be bytes or str, not {'None' if data is None else type(data).__name__}")
+
+
+def compared_key(key: Data) -> bytes:
+    """Return the key of a comparison. Raises LeaseLostError for the key of a lock or election that was never held."""
+    if not isinstance(key, NoKey):
+        return as_bytes(key)
+    if not key.last:  # its revision is 0, which equals the revision of any missing key
+        error = LeaseLostError()
+        error.args = ("cannot fence with a lock or election that this process has never held; acquire it first",)
+        raise error
+    return key.last
 
 
 def as_text(data: Data) -> str:

@@ -19,7 +19,7 @@ from quorate.client.keys import KeyClient
 from quorate.client.lease import Guard, Lease, grant
 from quorate.client.policy import BACKOFF_MAX_S
 from quorate.client.queueing import before_request, join_request, joined_at
-from quorate.client.ranges import Data, LeaseId, as_bytes, range_text
+from quorate.client.ranges import Data, LeaseId, NoKey, as_bytes, range_text
 from quorate.client.retry import retry_idempotent
 from quorate.client.termination import TERMINATION, Stop
 from quorate.proto import rpc_pb2 as pb
@@ -114,6 +114,7 @@ class Mutex:
         self._owner: Caller | None = None
         self._wait_timeout: asyncio.Timeout | None = None  # the owner's timeout while it waits
         self._entry: QueueEntry | None = None  # the entry of the current or last owner
+        self._holder: QueueEntry | None = None  # the last entry that was first; a waiting one must pass no fence
         self._guard: Guard | None = None  # of the owner's `with` block
         self._stop: Stop = bool  # stops that block on SIGTERM
 
@@ -123,14 +124,24 @@ class Mutex:
 
     @property
     def key(self) -> bytes:
-        """This holder's key in the queue, or empty if it has none."""
-        return b"" if self.lost or self._entry is None else self._entry.key
+        """The holder's key in the queue, or empty unless `held` is true.
+
+        To fence a transaction, compare `ops.create_revision(key, "=", revision)`. That fails once the holder's key is
+        gone, and raises `LeaseLostError` if this object was never the holder.
+        """
+        notice_fork()
+        holder = self._holder
+        if holder is not None and not holder.lease.lost:
+            return holder.key
+        key = NoKey()
+        key.last = b"" if holder is None else holder.key
+        return key
 
     @property
     def revision(self) -> int:
         """The revision that created `key`. It grows from holder to holder, so it can serve as a fencing token."""
         notice_fork()
-        return 0 if self._entry is None else self._entry.revision
+        return 0 if self._holder is None else self._holder.revision
 
     @property
     def held(self) -> bool:
@@ -175,7 +186,7 @@ class Mutex:
             except BaseException:
                 await self._leave()
                 raise
-            self._wait_timeout = None
+            self._holder, self._wait_timeout = self._entry, None
 
     async def _leave(self, timeout_s: float | None = None) -> None:
         """Leave the queue, then let the next task of this program use the object."""

@@ -8,10 +8,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from quorate.client import BlockingClient, Client, Election, EtcdError, LeaseLostError, Lock, lease
+from quorate.client import BlockingClient, Client, Election, EtcdError, LeaseLostError, Lock, lease, ops
 from quorate.client.blocking import BlockingElection, BlockingLock
 from quorate.client.policy import clock_s
 from quorate.client.recipes import Mutex
+from quorate.compat import etcd3
+from quorate.proto.rpc_pb2 import Compare
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
 from tests.support.waiting import async_until
@@ -396,6 +398,62 @@ def test_blocking_lock_and_election_notice_their_loss(member: Member, how: str) 
         for mutex in (client.lock("lost", ttl_s=3600), client.lead("lost", "me", ttl_s=3600)):
             with pytest.raises(LeaseLostError):
                 lose(mutex)
+
+
+def fence(mutex: Mutex | BlockingLock | BlockingElection) -> Compare:
+    return ops.create_revision(mutex.key, "=", mutex.revision)
+
+
+@pytest.mark.parametrize("how", ["lease revoked", "key deleted", "resigned"])
+def test_fenced_write_of_a_former_leader_fails_its_comparison(member: Member, how: str) -> None:
+    with etcd3.client("127.0.0.1", member.client_port) as old:
+        client = old.channel
+        leader = client.election("fenced")
+        leader.campaign("me")
+        number = client.range(leader.key).kvs[0].lease
+
+        def results() -> list[bool]:
+            fences = [fence(leader), ops.version(leader.key, ">", 0), ops.lease(leader.key, "=", number)]
+            passed = [client.txn([each], [ops.put("work", "v")]).succeeded for each in fences]
+            return [*passed, old.transaction([old.transactions.create(leader.key) == leader.revision])[0]]
+
+        assert results() == [True] * 4
+        if how == "resigned":
+            leader.resign(timeout_s=LIMIT_S)
+        elif how == "key deleted":
+            client.delete(leader.key)
+        else:
+            client.lease_revoke(number)
+        leader.wait_lost(timeout_s=LIMIT_S)
+        assert (leader.key, results()) == (b"", [False] * 4)
+        leader.resign()
+
+
+def test_only_the_current_holder_passes_its_fence(member: Member) -> None:
+    async def body(client: Client) -> None:
+        async def passes(compare: Compare) -> bool:
+            return (await client.txn([compare], [ops.put("work", "v")])).succeeded
+
+        first, second = client.lock("fenced"), client.lock("fenced")
+        await first.acquire()
+        earlier, token = fence(first), first.revision
+        waiting = asyncio.create_task(second.acquire())
+        await wait_for_queue(client, "fenced", 2)
+        with pytest.raises(LeaseLostError):
+            fence(second)
+        await first.release()
+        await waiting
+
+        waiting = asyncio.create_task(first.acquire())
+        for _ in range(20):  # while its lease is granted, while it joins the queue, and while it waits
+            assert not await passes(fence(first))
+        await wait_for_queue(client, "fenced", 2)
+        assert (await passes(fence(first)), first.revision) == (False, token)
+        await second.release()
+        await waiting
+        assert [await passes(each) for each in (earlier, fence(second), fence(first))] == [False, False, True]
+
+    run(member, body)
 
 
 def test_lease_is_revoked_only_once(member: Member) -> None:

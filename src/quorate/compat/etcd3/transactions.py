@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from quorate.client.ranges import Data, as_bytes
+from quorate.client.ranges import Data, as_bytes, compared_key
 from quorate.compat.etcd3.leases import Lease
 from quorate.proto import rpc_pb2 as pb
 
@@ -59,7 +59,7 @@ class BaseCompare:
         if self.op is None:
             raise ValueError("op must be one of =, !=, < or >")
         end = b"" if self.range_end is None else as_bytes(self.range_end, "range_end")
-        compare = pb.Compare(key=as_bytes(self.key), range_end=end, result=self.op)
+        compare = pb.Compare(key=compared_key(self.key), range_end=end, result=self.op)
         self.build_compare(compare)
         return compare
 
