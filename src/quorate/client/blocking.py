@@ -43,6 +43,11 @@ class BlockingWatcher(SyncContext[Watcher]):
     close = shielded(Watcher.close)
     revision: int = forwarded(Watcher.revision)
 
+    def _start(self) -> None:
+        """Create the watch now, unless its start revision ensures that no write is missed."""
+        if not self._inner._next_revision:
+            self._runner.run(self._inner._create())
+
     def __iter__(self) -> Self:
         return self
 
@@ -245,7 +250,7 @@ class BlockingKeyClient(SyncWrapper[KeyClient]):
     delete = blocking(KeyClient.delete)
     txn = blocking(KeyClient.txn)
     compact = blocking(KeyClient.compact)
-    watch = wrapped(BlockingWatcher, KeyClient.watch)
+    watch = wrapped(BlockingWatcher, KeyClient.watch, BlockingWatcher._start)
 
 
 class BlockingClient(BlockingKeyClient):

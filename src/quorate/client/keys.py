@@ -224,6 +224,9 @@ class KeyClient:
         - `prev_kv`: include the previous `KeyValue` in each event.
         - `progress_notify`: have the server send an empty batch periodically while there are no events.
         - `puts`, `deletes`: set one to false to filter out events of that type.
+
+        Without `start_revision`, the blocking client returns once the server has created the watch, or raises
+        `DeadlineError` after the client's timeout. The asyncio client creates it on `async with` or `ready`.
         """
         start, range_end = span(key, end, prefix, from_key)
         filters = [pb.WatchCreateRequest.NOPUT] * (not puts) + [pb.WatchCreateRequest.NODELETE] * (not deletes)

@@ -119,12 +119,17 @@ def direct[**P, Result](method: Callable[Concatenate[Any, P], Result]) -> Callab
 
 
 def wrapped[Result, Wrapper, **P](
-    wrapper: Callable[[Runner, Result], Wrapper], method: Callable[Concatenate[Any, P], Result]
+    wrapper: Callable[[Runner, Result], Wrapper],
+    method: Callable[Concatenate[Any, P], Result],
+    start: Callable[[Wrapper], None] | None = None,
 ) -> Callable[Concatenate[Any, P], Wrapper]:
-    """Wrap a plain method whose result needs a SyncWrapper of its own."""
+    """Wrap a plain method whose result needs a SyncWrapper of its own. `start` is called with that wrapper."""
 
     def run(self: SyncWrapper[Any], /, *args: P.args, **options: P.kwargs) -> Wrapper:
-        return wrapper(self._runner, method(self._inner, *args, **options))
+        result = wrapper(self._runner, method(self._inner, *args, **options))
+        if start is not None:
+            start(result)
+        return result
 
     return copy_signature(method, run, wrapper)
 

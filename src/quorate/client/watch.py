@@ -28,6 +28,7 @@ from quorate.client.fork import inherited_error, notice_fork, reset_after_fork
 from quorate.client.link import Stream
 from quorate.client.methods import RANGE, WATCH
 from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch, is_denial
+from quorate.client.ranges import range_text
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -71,8 +72,8 @@ class Watcher:
     """An asynchronous iterator of `WatchBatch`. `Client.watch` returns it.
 
     It resumes after reconnects without losing or duplicating events. As a context manager, it calls `ready` on entry
-    and `close` on exit. Otherwise the watch starts at the first iteration, or at an earlier write of the same client to
-    its keys, and stops when it is closed or garbage-collected. Only one task at a time may wait on it.
+    and `close` on exit. Otherwise an asyncio watch starts at the first iteration, or at an earlier write of the same
+    client to its keys, and stops when it is closed or garbage-collected. Only one task at a time may wait on it.
     """
 
     def __init__(self, channel: Channel, request: pb.WatchCreateRequest) -> None:
@@ -151,6 +152,19 @@ class Watcher:
             while not self._created and not self._closed:
                 await self._receive()
         return not self._closed
+
+    async def _create(self) -> None:
+        """Like `ready`, but time out as a request does. A failure closes the watcher, which the caller never gets."""
+        try:
+            await self.ready(timeout_s=self._channel.timeout_s)
+        except TimeoutError:
+            error = self._channel.unreachable()
+            watched = range_text(self._request.key, self._request.range_end)
+            error.args = (f"cannot create the watch on {watched}: {error}",)
+            raise error from None
+        finally:
+            if not self._created:
+                self._stop()
 
     async def next(self, timeout_s: float | None = None) -> WatchBatch | None:
         """Wait for the next batch, or return `None` once the watcher is closed.

@@ -112,7 +112,7 @@ def test_unclosed_client_leaks_no_threads_or_descriptors(member: Member) -> None
 
 def test_blocking_watch_can_be_closed_from_another_thread() -> None:
     with BlockingClient(f"127.0.0.1:{free_port()}") as client:
-        watcher = client.watch("k")
+        watcher = client.watch("k", start_revision=1)
         seen: list[object] = []
         thread = threading.Thread(target=lambda: seen.append(watcher.next()), daemon=True)
         thread.start()

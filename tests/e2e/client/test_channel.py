@@ -206,7 +206,7 @@ def test_watch_fails_on_response_above_max_receive_size() -> None:
         yield watch.pb.WatchResponse(cancel_reason="x" * 1000).SerializeToString()
 
     with fake_member({WATCH.path: begin}) as endpoint, BlockingClient(endpoint, max_receive_bytes=999) as client:
-        watcher = client.watch("k")
+        watcher = client.watch("k", start_revision=1)
         with pytest.raises(EtcdError, match="received message larger than max"):
             watcher.next(timeout_s=20)
 

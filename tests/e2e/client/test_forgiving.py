@@ -119,29 +119,55 @@ def test_waits_return_true(client):
         ),
     ],
 )
-def test_watch_without_with_reports_the_writes_of_its_client(client, write):
-    client.put("w/a", "old")
-    watcher = client.watch("w/", prefix=True)
-    client.delete("w/missing")  # its response has the revision of the old write
-    revision = write(client).header.revision
-    client.put("w/b", "later")
-    assert watcher.next(timeout_s=30).events[0].kv.mod_revision == revision
+def test_asyncio_watch_without_with_reports_the_writes_of_its_client(client, shared, write):
+    async def main():
+        async with Client(shared.endpoint) as client:
+            await client.put("w/a", "old")
+            watcher = client.watch("w/", prefix=True)
+            await client.delete("w/missing")  # its response has the revision of the old write
+            revision = (await write(client)).header.revision
+            await client.put("w/b", "later")
+            assert (await watcher.next(timeout_s=30)).events[0].kv.mod_revision == revision
+
+    asyncio.run(main())
 
 
-def test_watch_with_with_starts_at_its_block(client):
-    watcher = client.watch("k")
-    client.put("k", "before")
-    with watcher:
-        client.put("k", "inside")
-        assert watcher.next(timeout_s=30).events[0].kv.value == b"inside"
+def test_asyncio_watch_with_with_starts_at_its_block(client, shared):
+    async def main():
+        async with Client(shared.endpoint) as client:
+            watcher = client.watch("k")
+            await client.put("k", "before")
+            async with watcher:
+                await client.put("k", "inside")
+                assert (await watcher.next(timeout_s=30)).events[0].kv.value == b"inside"
+
+    asyncio.run(main())
 
 
-def test_watch_without_with_is_not_started_by_writes_to_other_keys(client):
-    watcher = client.watch("w/", prefix=True)
-    client.put("other", "1")
-    client.compact(client.put("other", "2").header.revision)
-    watcher.request_progress()
-    assert watcher.next(timeout_s=30).events == []
+def test_asyncio_watch_without_with_is_not_started_by_writes_to_other_keys(client, shared):
+    async def main():
+        async with Client(shared.endpoint) as client:
+            watcher = client.watch("w/", prefix=True)
+            await client.put("other", "1")
+            await client.compact((await client.put("other", "2")).header.revision)
+            await watcher.request_progress()
+            assert (await watcher.next(timeout_s=30)).events == []
+
+    asyncio.run(main())
+
+
+def test_blocking_watches_report_another_clients_write_after_the_call(client, shared):
+    with shared.client() as other, etcd3.client("127.0.0.1", shared.client_port) as old:
+        watcher, (events, _) = other.watch("k"), old.watch("k")
+        client.put("k", "first")
+        assert watcher.next(timeout_s=30).events[0].kv.value == next(events).value == b"first"
+
+
+def test_blocking_watch_times_out_like_a_request_unless_it_has_a_start_revision():
+    with BlockingClient(f"127.0.0.1:{free_port()}", timeout_s=0.05) as lost:
+        with pytest.raises(DeadlineError, match='cannot create the watch on prefix "w/": context deadline exceeded'):
+            lost.watch("w/", prefix=True)
+        assert lost.watch("k", start_revision=7).revision == 6
 
 
 KEYS = st.text("abc", min_size=1, max_size=2).map(str.encode)
@@ -235,7 +261,7 @@ def wait_for_lock(client):
 def watch_nothing(_):
     with BlockingClient(f"127.0.0.1:{free_port()}", timeout_s=0.05) as lost:
         threading.Thread(target=lambda: (until(lambda: channel._WARNED, 30), lost.close())).start()
-        next(lost.watch("k"))
+        next(lost.watch("k", start_revision=1))
 
 
 @pytest.mark.parametrize(
@@ -269,7 +295,7 @@ def test_connection_errors_name_the_endpoints(client):
         with pytest.raises(DeadlineError, match=named) as caught:
             lost.get("k")
         assert caught.value.text.endswith("connection refused")
-        for wait in (lost.lock("lock").acquire, lost.watch("k").next, lost.barrier("barrier").wait):
+        for wait in (lost.lock("lock").acquire, lost.watch("k", start_revision=1).next, lost.barrier("barrier").wait):
             with pytest.raises(TimeoutError, match=named):
                 wait(timeout_s=0.01)
     client.get("k")

@@ -374,6 +374,8 @@ def test_tables_cover_everything_that_can_be_opened():
 def test_object_outside_its_block_gives_no_wrong_answer(name, was_open, client, finish):
     for member in members(getattr(public, name)):
         target, expected = finish(MAKERS[name](client)), OUTCOMES[name][member][was_open]
+        if isinstance(target, public.BlockingWatcher) and member == "revision":
+            expected = SOME  # the call has created the watch
         if was_open:
             run_block(target, finish)
         until(lambda: not finish(client.range("election/", prefix=True)).count)  # resigning waits only 1 s

@@ -169,10 +169,10 @@ def test_everything_fails_after_the_thread_has_died_but_locks_are_kept(
     etcd: EmbeddedMember, etcd_client: BlockingClient
 ) -> None:
     with etcd.client() as client:
-        lock, live = client.lock("a"), client.mirror("k").__enter__()
+        lock, live, watcher = client.lock("a"), client.mirror("k").__enter__(), client.watch("k")
         lock.acquire()
         kill_thread(client)
-        for call in (lambda: client.get("k"), client.watch("k").next, lambda: live.get("k")):
+        for call in (lambda: client.get("k"), lambda: client.watch("k"), watcher.next, lambda: live.get("k")):
             with pytest.raises(ClosedError, match="background thread has died"):
                 call()
     assert etcd_client.get(lock.key) is not None
