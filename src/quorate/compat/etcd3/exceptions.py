@@ -68,6 +68,10 @@ class LockTimeoutError(Etcd3Exception, TimeoutError):
     """A `with` block did not get its lock in time. python-etcd3 would run the block without the lock."""
 
 
+class LockLostError(Etcd3Exception):
+    """A `with` block lost its lock before it ended. python-etcd3 would not report that."""
+
+
 class InternalServerError(Etcd3Exception):
     """The server reported an internal error."""
 
