@@ -18,7 +18,7 @@ SETTINGS = [
     "password: |\n  hidden\n\n  name: hidden\nhost: open",
     "password: 'hidden\nhidden''hidden'\nhost: open",
     'password:\n  hidden\n"token": hidden hidden\nhost: open',
-    "tokens:\n- hidden\n# hidden\n- user:hidden\nhost: open",
+    "tokens:\n- hidden\n# hidden\n- user:hidden\n# open\nhost: open",
     "credentials: # open\n  open: hidden\n  b:\n    c: |\n      name: hidden\n  file: open\nhost: open",
     "- password: hidden\n  host: open\n- {token: hidden, host: open, secret: [hidden, hidden]}",
     "env:\n- name: DB_PASSWORD\n  value: hidden\n- name: HOST\n  value: open",

@@ -163,12 +163,14 @@ def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
 
 def _below(text: str, at: int, column: int, has_items: bool = False) -> int:
     """Return the end of the lines after `at` that are indented beyond a column, or are items of a list in it."""
+    end = at
     while line := _NEXT_LINE.match(text, at):
-        depth = len(line["indent"]) + (has_items and line["text"].startswith("- "))
-        if depth <= column and not (has_items and line["text"].startswith("#")):
-            break
         at = line.end()
-    return at
+        if len(line["indent"]) + (has_items and line["text"].startswith("- ")) > column:
+            end = at
+        elif not (has_items and line["text"].startswith("#")):  # the block may continue after a comment
+            break
+    return end
 
 
 def _in_block(text: str, at: int, end: int) -> Iterator[Span]:
