@@ -39,6 +39,7 @@ RESPONSE_TIMEOUT_S: Final = 20
 UPLOAD_TIMEOUT_S: Final = 180
 RETRIES: Final = 5
 RETRY_FOR_S: Final = 8  # obstore starts no retry of a small request later than this after the first attempt
+UPLOAD_RETRY_FOR_S: Final = 280  # below 5 minutes, because obstore does not renew credentials between retries
 THROTTLE_PAUSES_S: Final = (1, 2, 4)
 ABANDONED_S: Final = 86400  # the age at which the temporary file of an interrupted write is deleted
 RESERVE_BYTES: Final = 512 << 20  # for a member's next WAL files and the growth of its database
@@ -339,7 +340,7 @@ class BucketStore(Store):
         kind: Any = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}[bucket.scheme]
         timeout_s, retries, retry_s = RESPONSE_TIMEOUT_S, RETRIES, RETRY_FOR_S
         if is_large:  # only obstore can retry a single part
-            timeout_s, retries, retry_s = UPLOAD_TIMEOUT_S, 4 * RETRIES, 2 * UPLOAD_TIMEOUT_S
+            timeout_s, retries, retry_s = UPLOAD_TIMEOUT_S, 4 * RETRIES, UPLOAD_RETRY_FOR_S
         # The default limit for a whole request is 30 s, and a download can take hours.
         timeouts = {"connect_timeout": "5s", "read_timeout": timedelta(seconds=timeout_s), "timeout": "24h"}
         backoff = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=1), "base": 2}
