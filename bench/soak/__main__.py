@@ -40,7 +40,7 @@ LOG_BYTES = 16 << 20  # a member's server log is emptied at this size
 FLAGS = (
     "--auto-membership",
     "--autopilot",
-    "--backup-keep=all:1m",
+    "--backup-keep=all:1m,hourly:off,daily:off,monthly:off",
     "--audit-log=audit.log",  # in each member's working directory
     f"--audit-log-max-bytes={32 << 20}",
     "--max-wals=2",

@@ -101,7 +101,7 @@ backup:
   url: ""  # turns on continuous backup, such as s3://BUCKET/PREFIX; each release needs its own
   existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
   restoreIfEmpty: true  # restore the backup when all volumes are empty
-  keep: ""  # retention policy, as a string or a list of rules
+  keep: ""  # retention rules to change, such as monthly:3y, as a string or a list
   recipient: ""  # public key that encrypts the backups, a list of keys, or none; a new archive in a bucket needs it
   identitySecret: ""  # has the secret key as backup.key; it must exist only when the cluster is restored
 

@@ -151,7 +151,8 @@ class MemberSettings:
     backup_plaintext: bool | None = None
     """What --backup-recipient says about a new archive without encryption. See `AgentSettings.plaintext`."""
     backup_keep: str = flag("backup-keep", "string", "",
-        "Retention policy. The default is the archive's, or all:2d,hourly:7d,daily:30d,monthly:1y for a new archive.")
+        "Retention rules to change. The others keep the archive's values, or all:2d,hourly:7d,daily:30d,monthly:1y in "
+        "a new archive. RULE:off drops a rule.")
     backup_work_dir: str = flag("backup-work-dir", "string", "",
         "Directory for the temporary files of backups. The default is $TMPDIR, or else /var/tmp.")
     backup_restore_if_empty: bool = flag("backup-restore-if-empty", "bool", False,

@@ -118,7 +118,10 @@ def test_cold_copy_at_the_same_address_is_a_split_until_the_operator_chooses(tmp
 def test_flipped_value_stays_reported_and_both_versions_stay_restorable(tmp_path, encrypted):
     """After the restart, the agent takes a snapshot before it can test the archive, and may not have the old key."""
     path, key = tmp_path / "archive", tmp_path / "key"
-    flags = [f"--recipient={keygen(key)}"] * encrypted + ["--keep=all:0s", "--snapshot-interval=1s"]
+    flags = [f"--recipient={keygen(key)}"] * encrypted + [
+        "--keep=all:0s,hourly:off,daily:off,monthly:off",
+        "--snapshot-interval=1s",
+    ]
     source = [path, *[f"--identity={key}"] * encrypted]
 
     def restored(*words):

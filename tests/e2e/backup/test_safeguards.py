@@ -99,13 +99,16 @@ def on_terminal(answer, *words):
 def test_shorter_policy_asks_on_a_terminal_but_not_in_a_script(tmp_path):
     archive = tmp_path / "archive"
     with running("quorate") as member:
-        with backing_up(archive, member.endpoint, "--snapshot-interval=1s") as agent:
+        with backing_up(
+            archive, member.endpoint, "--snapshot-interval=1s", "--keep=hourly:off,daily:off,monthly:off"
+        ) as agent:
             put(member, "key")
             agent.wait(lambda history: "-age-" in history.head.snapshot)
         for command in (["prune"], ["run", f"--endpoints={member.endpoint}"]):
             status, screen = on_terminal(b"n\n", "backup", *command, archive, "--keep=all:0s")
             assert (status, len(listed(archive)["snapshots"])) == (1, 2)
             assert "would delete 1 snapshot" in screen
+    assert "policy: all:2d,monthly:3y\n" in succeeds("backup", "prune", archive, "--keep=monthly:3y")
     copy = shutil.copytree(archive, tmp_path / "copy")
     assert on_terminal(b"y\n", "backup", "prune", archive, "--keep=all:0s")[0] == 0
     succeeds("backup", "prune", copy, "--keep=all:0s")

@@ -280,7 +280,7 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     (history,) = load_histories(open_store(url))
     names = [each.name for each in history.snapshots]
     needed = names[names.index(history.head.snapshot) :]  # the other agent may have taken a later one
-    succeeds("backup", "prune", url, "--keep=all:0s")
+    succeeds("backup", "prune", url, "--keep=all:0s,hourly:off,daily:off,monthly:off")
     kept = {name.removeprefix("my backups/etcd/") for name in minio.keys(bucket) if "/snapshots/" in name}
     assert kept == set(needed)
     assert len(needed) < len(names)

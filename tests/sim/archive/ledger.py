@@ -40,7 +40,12 @@ class Terms:
         self._released_us = defaultdict(int)
 
     def __str__(self):
-        return ",".join(f"{rule}:{age_us // HOUR}h" for rule, age_us in self.policy.items())
+        return self.changes(dict.fromkeys(["all", *PERIODS], NEVER))
+
+    def changes(self, before):
+        """Return the value of --keep that leads from another policy to this one. It names no rule that stays."""
+        rules = [rule for rule in ["all", *PERIODS] if before.get(rule) != self.policy.get(rule)]
+        return ",".join(f"{r}:{self.policy[r] // HOUR}h" if r in self.policy else f"{r}:off" for r in rules)
 
     def since(self, rule, now_us):
         """Return the oldest time that a rule covers. A longer policy does not bring back what has expired."""

@@ -479,8 +479,12 @@ def lost_object(world):
 
 def policy_change(world):
     _stop(world)
+    # After a return to an earlier history, rules of both apply, so the recorded policy may be longer than the terms.
+    recorded = parse_policy(
+        next(each.head.keep for each in load_histories(world.store) if each.name == world.ledger.name)
+    )
     world.terms.change(world.rng.choice(POLICIES), world.now_us)
-    _start(world, keep=str(world.terms))
+    _start(world, keep=world.terms.changes(recorded))
 
 
 def manual_prune(world):

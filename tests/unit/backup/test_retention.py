@@ -13,7 +13,7 @@ from quorate.ops.backup.catalog import load_history
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
-from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies, parse_policy
+from quorate.ops.backup.policy import DEFAULT_POLICY, changed_policy, combine_policies, parse_policy
 from quorate.ops.backup.records import Horizon, encode_record, horizon_name
 from quorate.ops.backup.retention import prune
 from tests.support.fakes.store import MemoryStore
@@ -217,3 +217,18 @@ def test_combined_policy_has_the_longest_age_of_each_rule():
     assert (
         combine_policies("all:2d, daily:5w,", "", "all:36h,daily:forever,yearly:1y") == "all:2d,daily:forever,yearly:1y"
     )
+
+
+@pytest.mark.parametrize(
+    ("recorded", "changes", "result"),
+    [
+        ("", "", DEFAULT_POLICY),
+        ("", "monthly:3y", "all:2d,hourly:7d,daily:30d,monthly:3y"),
+        ("all:9d, Daily: 1y,", "yearly:forever,daily:2y", "all:9d,daily:2y,yearly:forever"),
+        ("all:9d,daily:1y", "daily: OFF ,weekly:off", "all:9d"),
+        ("daily:1y", "daily:off", "all:0s"),
+    ],
+)
+def test_a_rule_that_is_not_named_keeps_its_age(recorded, changes, result):
+    parse_policy(changes or result)
+    assert changed_policy(recorded, changes) == changed_policy(result, changes) == result

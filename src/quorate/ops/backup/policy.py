@@ -14,14 +14,14 @@ ALL: Final = "all"
 _PERIODS: Final = {"hourly": "%Y%m%d%H", "daily": "%Y%m%d", "weekly": "%G%V", "monthly": "%Y%m", "yearly": "%Y"}
 _DAY_S: Final = 86400
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": _DAY_S, "w": 7 * _DAY_S, "mo": 31 * _DAY_S, "y": 366 * _DAY_S}
-_RULE: Final = re.compile(r"([a-z]+) ?: ?(?:forever|(\d{1,9}) ?(mo|[smhdwy]))", re.ASCII)
+_RULE: Final = re.compile(r"([a-z]+) ?: ?(?:forever|off|(\d{1,9}) ?(mo|[smhdwy]))", re.ASCII)
 
 Policy = dict[str, int]
 """How long each rule keeps its objects, in microseconds."""
 
 
 def parse_policy(text: str) -> Policy:
-    """Parse a policy. Raises ArchiveError."""
+    """Parse a policy. A rule that is off has the age 0. Raises ArchiveError."""
     policy: Policy = {}
     for part in text.strip().removesuffix(",").split(","):
         found = _RULE.fullmatch(" ".join(part.lower().split()))
@@ -29,10 +29,12 @@ def parse_policy(text: str) -> Policy:
         if found is None or (found[1] != ALL and found[1] not in _PERIODS):
             problem = (
                 f"expected RULE:AGE, where RULE is {', '.join([ALL, *_PERIODS])}, "
-                f"and AGE is forever or a number with one of the units {', '.join(_UNITS_S)}"
+                f"and AGE is forever, off, or a number with one of the units {', '.join(_UNITS_S)}"
             )
         elif found[1] in policy:
             problem = f"{found[1]} is given twice"
+        elif found[0].endswith("off"):
+            policy[found[1]] = 0
         else:
             policy[found[1]] = int(found[2]) * _UNITS_S[found[3]] * SECOND_US if found[2] else FOREVER
             if found[1] != ALL and (found[3] in ("s", "m") or not policy[found[1]]):
@@ -47,6 +49,18 @@ def parse_policy(text: str) -> Policy:
 def is_shorter(policy: Policy, other: Policy) -> bool:
     """Return whether a policy drops or shortens a rule of another one."""
     return any(max(policy.get(rule, 0), policy.get(ALL, 0)) < age_us for rule, age_us in other.items())
+
+
+def changed_policy(recorded: str, changes: str) -> str:
+    """Return the recorded policy, or else the default, with some rules changed. Raises ArchiveError.
+
+    The result has no rule that is off, because earlier versions must be able to parse it.
+    """
+    rules: dict[str, str] = {}
+    for part in filter(str.strip, f"{recorded or DEFAULT_POLICY},{changes}".split(",")):
+        (rule,) = parse_policy(part)
+        rules[rule] = part.strip()
+    return ",".join(part for part in rules.values() if not part.lower().endswith("off")) or f"{ALL}:0s"
 
 
 def combine_policies(*texts: str) -> str:

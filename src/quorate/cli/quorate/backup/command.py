@@ -19,7 +19,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, acknowledge, history_names, load_histories
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.policy import is_shorter, parse_policy
+from quorate.ops.backup.policy import changed_policy, is_shorter, parse_policy
 from quorate.ops.backup.succession import latest
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, choose_history
@@ -67,12 +67,13 @@ def run_prune(context: Context) -> None:
         if "keep" in context.changed:
             parse_policy(context.text("keep"))
         histories = load_histories(archive.store)
-        keep = context.text("keep") or latest(histories).head.keep
-        if not keep:
+        recorded, changes = latest(histories).head.keep, context.text("keep")
+        if not (recorded or changes):
             raise ArchiveError("the archive does not record a retention policy; pass one with --keep")
+        keep = changed_policy(recorded, changes)
         now = retention.archive_time(histories)
         if not dry_run and _can_ask(context):
-            _confirm_policy(archive, histories, keep)
+            _confirm_policy(archive, histories, changes)
         policy = parse_policy(keep)
         results = [retention.prune(archive, each, policy, now, dry_run) for each in histories if not each.mixture]
     if wants_json:
@@ -116,15 +117,19 @@ def _can_ask(context: Context) -> bool:
         return True
 
 
-def _confirm_policy(archive: Archive, histories: list[ArchiveHistory], keep: str) -> None:
+def _confirm_policy(archive: Archive, histories: list[ArchiveHistory], changes: str) -> None:
     """Ask before a policy that is shorter than the recorded one deletes something."""
-    recorded, policy = latest(histories).head.keep, parse_policy(keep)
+    parse_policy(changes)
+    recorded = latest(histories).head.keep
+    policy = parse_policy(keep := changed_policy(recorded, changes))
     if recorded and not is_shorter(policy, parse_policy(recorded)):
         return
     now = retention.archive_time(histories)
     plans = [retention.prune(archive, each, policy, now, dry_run=True) for each in histories if not each.mixture]
     if text := "".join(pruned_text(each, dry_run=True) for each in plans if each.size):
-        sys.stderr.write(f"--keep={clean(keep)} replaces the whole policy, {clean(recorded or 'unknown')}.\n{text}")
+        sys.stderr.write(
+            f"--keep changes the policy from {clean(recorded or 'an unknown one')} to {clean(keep)}.\n{text}"
+        )
         confirm("Delete these backups?")
 
 

@@ -30,7 +30,7 @@ from quorate.ops.backup.objects import (
     segment_name,
     snapshot_named,
 )
-from quorate.ops.backup.policy import DEFAULT_POLICY
+from quorate.ops.backup.policy import changed_policy
 from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
@@ -78,7 +78,7 @@ class Writer:
             recipients=settings.recipients,
             new_recipients=tip.new_recipients or (bool(tip.snapshot) and tip.recipients != settings.recipients),
             stopped=False,
-            keep=settings.keep or tip.keep or DEFAULT_POLICY,
+            keep=changed_policy(tip.keep, settings.keep),
             begun_us=tip.begun_us or self.clock.read(tip.revision).steady_us,
             snapshot_interval_us=int(settings.snapshot_interval_s * SECOND_US),
             failures={},
