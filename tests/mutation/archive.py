@@ -393,7 +393,7 @@ ARCHIVE: Final = (
     Fault(
         "snapshot-for-each-user",
         "Each change of users uploads the whole database.",
-        ArchiveSeeds(1),
-        (Edit("ops/backup/agent/upkeep.py", "AUTH_INTERVAL_S: Final = 300", "AUTH_INTERVAL_S: Final = 0"),),
+        Suite(f"{SCENARIOS} -k users_that_change"),
+        (Edit("ops/backup/agent/snapshot_limit.py", "AUTH_INTERVAL_S: Final = 300", "AUTH_INTERVAL_S: Final = 0"),),
     ),
 )

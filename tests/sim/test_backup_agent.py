@@ -290,3 +290,25 @@ def test_seed_is_reproducible_and_leaves_no_thread(tmp_path):
     before = set(threading.enumerate())
     assert play() == play()
     assert set(threading.enumerate()) <= before
+
+
+def test_users_that_change_all_the_time_get_a_burst_of_snapshots_and_then_one_in_five_minutes(tmp_path):
+    def count():
+        return sum(each.reason == "auth" for each in load_histories(world.store)[0].snapshots)
+
+    with Scenario(1, str(tmp_path)) as world:
+        world.start()
+        world.archive_write(MINUTE)
+        for second in range(1, 480):
+            world.cluster.change_users(enabled=False)
+            world.wait(SECOND)
+            if second == 60:
+                assert 9 <= count() <= 13
+            elif second == 240:  # a new agent gets no new burst
+                world.stop(world.process)
+                world.start()
+        assert count() == 31
+        world.skip(DAY)
+        for _ in range(3):
+            world.cluster.change_users(enabled=False)
+            world.until(lambda: world.process.writer.head.auth == str(world.cluster.auth_revision), 8 * SECOND)

@@ -410,18 +410,21 @@ def flipped_value(world):
 
 
 def new_users(world):
-    """The first change and `auth enable` get a snapshot at once. The others share one after five minutes."""
-    world.wait(6 * MINUTE)
+    """The first change and `auth enable` get a snapshot at once. The others get one within seconds."""
+    world.wait(20 * MINUTE)
+    has_restarted = False  # which can take longer than the pause between two snapshots
     for number in range(4):
         before = world.process.writer.head.snapshot
         world.cluster.change_users(enabled=number >= 2)
         world.wait(SECOND)
         is_taken = "-auth-" in world.process.writer.head.snapshot != before
-        assert is_taken == (number in (0, 2)), f"change {number} of the users got {'a' if is_taken else 'no'} snapshot"
-        if world.rng.random() < 0.3:
+        is_due = number in (0, 2)
+        assert is_taken or not is_due, f"change {number} of the users got no snapshot"
+        assert is_due or has_restarted or not is_taken, f"change {number} of the users got its own snapshot"
+        if has_restarted := world.rng.random() < 0.3:
             _stop(world)
             _start(world, skewed=0)
-    world.wait(5 * MINUTE)
+    world.wait(6 * SECOND)
     auth = f"{world.cluster.auth_revision} enabled"
     assert world.process.writer.head.auth == auth, "no snapshot has the last change of the users"
 

@@ -11,7 +11,7 @@ from quorate.ops.backup.agent import admission, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.continuity import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
+from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit, auth_due_us, count_auth
 from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.start import Starter, Tip
 from quorate.ops.backup.catalog import ArchiveHistory
@@ -131,3 +131,13 @@ def test_pause_between_repeated_snapshots_doubles_until_a_quiet_time():
         pauses_s.append(limit.wait_s("gap", now_s))
     assert pauses_s == [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 1]
     assert limit.wait_s("auth", now_s) == 0
+
+
+@pytest.mark.parametrize(("mebibytes", "burst"), [(1, 30), (256, 4), (600, 1), (8000, 1)])
+def test_larger_database_gets_a_shorter_burst_of_snapshots_for_users(mebibytes, burst):
+    head, pauses_s = Head(database_bytes=mebibytes << 20), []
+    for _ in range(40):
+        count_auth(head, auth_due_us(head))
+        pauses_s.append((auth_due_us(head) - head.auth_snapshot_us) // 1_000_000)
+    assert pauses_s.count(5) == burst - 1
+    assert set(pauses_s[burst:]) == {300}

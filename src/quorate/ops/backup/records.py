@@ -59,6 +59,7 @@ class Head:
     change_bytes: int = 0  # the size of the changes since, before compression
     auth: str = ""  # identifies the users and roles in that snapshot
     auth_snapshot_us: SteadyUs = NO_STEADY  # of the last snapshot that a change of users or roles has caused
+    auth_paced_us: SteadyUs = NO_STEADY  # when the next one would be due without bursts; see `agent.snapshot_limit`
     window_start_us: WallUs = NO_WALL  # when the newest restorable window begins
     gap_start_us: WallUs = NO_WALL  # `time_us` before the latest gap
     unobserved_us: list[Period] = field(default_factory=list)  # the latest periods whose changes have no times

@@ -15,9 +15,9 @@ if {"quorate.ops.backup.agent.sidecar", "quorate run"} & set(sys.orig_argv) or s
     if not os.environ.get("TEST_DEFAULT_TICK"):
         settings.TICK_S = 0.2
 
-    from quorate.ops.backup.agent import standby, upkeep
+    from quorate.ops.backup.agent import snapshot_limit, standby, upkeep
 
-    upkeep.AUTH_INTERVAL_S = 0
+    snapshot_limit.AUTH_INTERVAL_S = 0
     upkeep.VERIFY_REST = 0
     if os.environ.get("TEST_NO_STANDBY_POLLS"):
         standby.ARCHIVE_POLL_S = standby.CALM_POLL_S = 3600

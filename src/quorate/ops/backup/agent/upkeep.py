@@ -13,6 +13,7 @@ from quorate.ops.backup.agent.listing_lag import unlisted
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
+from quorate.ops.backup.agent.snapshot_limit import auth_due_us, count_auth
 from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.agent.survey import survey
 from quorate.ops.backup.agent.waiting import Report
@@ -27,7 +28,6 @@ from quorate.ops.backup.times import NO_STEADY
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
-AUTH_INTERVAL_S: Final = 300  # the shortest time between two snapshots for changes of users or roles
 STORE_CHECK_S: Final = 10.0
 SURVEYED_PER_S: Final = 8  # all segments are listed again after their number divided by this: 172,800 every 6 hours
 RETRY_S: Final = 1.0
@@ -99,10 +99,7 @@ class Upkeep:
             return "gap" if head.window_start_us else "first"
         if head.new_recipients:
             return "recipients"
-        if writer.lacks_auth or (
-            auth not in ("", head.auth)
-            and writer.now().steady_us >= head.auth_snapshot_us + AUTH_INTERVAL_S * SECOND_US
-        ):
+        if writer.lacks_auth or (auth not in ("", head.auth) and writer.now().steady_us >= auth_due_us(head)):
             return "auth"
         if head.change_bytes > max(CHANGE_BYTES_MIN, head.database_bytes):
             return "size"
@@ -121,7 +118,8 @@ class Upkeep:
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
             snapshot = await take_snapshot(client, writer, reason)
             head.auth = auth
-            head.auth_snapshot_us = snapshot.steady_us if reason == "auth" else head.auth_snapshot_us
+            if reason == "auth":
+                count_auth(head, snapshot.steady_us)
             head.change_bytes -= change_bytes
             head.window_start_us = snapshot.time_us if is_damaged else head.window_start_us
             observer.resync()
