@@ -314,13 +314,13 @@ ARCHIVE: Final = (
         "abandoned-state-restored",
         "An empty member restores the state that a rollback has abandoned.",
         ArchiveSeeds(1, "--only rollback"),
-        (Edit(SUCCESSION, ":= _rollback(last, address)", ":= None"),),
+        (Edit(SUCCESSION, ":= newer_cluster(last, address)", ':= ""'),),
     ),
     Fault(
         "drill-blocks-restore",
         "A refused drill looks like a rollback, so the owner does not restore itself.",
         ArchiveSeeds(1, "--only drill_after_disaster"),
-        (Edit(SUCCESSION, " and not is_drill", ""),),
+        (Edit(SUCCESSION, "if is_in_place and ", "if "),),
     ),
     # The main loop
     Fault(

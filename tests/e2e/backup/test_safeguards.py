@@ -48,8 +48,12 @@ def test_rolled_back_member_stays_refused_and_does_not_restore_the_abandoned_sta
         until(lambda: "was refused before" in member.log()[seen:], why=member.log_tail)
         member.stop()
         shutil.rmtree(member.data_dir)
-        assert "abandoned by a rollback" in refusal(member)
-    assert "its writes are not in the archive" in quorate("restore", archive, "--output", tmp_path / "out.db").stderr
+        assert "may have newer data" in refusal(member)
+    for flag in (f"--output={tmp_path}/out.db", f"--data-dir={tmp_path}/out"):
+        done = quorate("restore", archive, flag)
+        assert (done.returncode, "may have newer data" in done.stderr) == (1, True)
+        succeeds("restore", archive, flag, done.stderr.split()[-1])
+    succeeds("backup", "verify", archive)
 
 
 def test_drill_is_refused_while_production_is_down_and_a_real_restore_is_admitted(tmp_path):

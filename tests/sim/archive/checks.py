@@ -9,6 +9,7 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import json_time
 from quorate.ops.backup.replay import state_at
+from quorate.ops.backup.restore import locate_for_restore
 from quorate.ops.backup.succession import certain_history
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
@@ -71,12 +72,21 @@ class Check:
             assert self._locate(Target()).history.name == world.ledger.name, "a restore takes another history"
             assert not world.process.agent.status().problems, "the metrics show problems of a healthy archive"
             self.expect_self_restore()
+            assert not self.restore_asks(), "a restore of a healthy archive asks about a refused cluster"
             world.reached["healthy checks"] += 1
 
     def restored_at(self, address):
         """Return the history that an empty member would restore, or None if it would wait for a person."""
         with suppress(ArchiveError):
             return certain_history(self.histories, address).name
+
+    def restore_asks(self):
+        """Return whether `quorate restore` asks about a refused cluster."""
+        try:
+            locate_for_restore(self.world.archive, self.histories, Target())
+        except ArchiveError as error:
+            return "may have newer data" in str(error)
+        return False
 
     def expect_no_other_restore(self):
         """Wherever an empty member starts, it restores the history of the cluster that clients use, or waits."""

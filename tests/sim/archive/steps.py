@@ -256,6 +256,7 @@ def drill(world):
     world.wait(MINUTE)
     _stop(world)
     process = process or world.start(copy)
+    assert not Check(world).restore_asks(), "a refused drill blocks a restore"
     _start(world)
     assert process.writer is None, "a drill has entered the archive"
     world.stop(process)
@@ -315,14 +316,16 @@ def clone(world):
             process = world.start(copy)
         world.wait(20 * SECOND)
         assert process.writer is None, "a refused copy has entered the archive while the owner was down"
-        if world.is_certain():
+        if not is_distinct:  # the refused cluster may be the original, whose history a copy has taken over
+            assert Check(world).restored_at(owner.address) is None, "a member chooses between a copy and the original"
+        elif world.is_certain():
             Check(world).expect_self_restore()
         if is_distinct:
             _compact(world, owner)  # the refusal of the copy must not count against the owner
         _start(world)
     world.stop(process)
     world.trouble()
-    world.wait(5 * SECOND)
+    world.wait(5 * SECOND if is_distinct else 16 * MINUTE)  # until then, a restore asks
 
 
 def drill_after_disaster(world):
@@ -335,6 +338,7 @@ def drill_after_disaster(world):
     world.stop(process := world.start(copy))
     if process.writer is None and world.is_certain():
         Check(world).expect_self_restore()
+        assert not Check(world).restore_asks(), "a refused copy at another address blocks a restore"
     _compact(world, world.cluster)
     _start(world)
     world.wait(5 * SECOND)
@@ -460,6 +464,8 @@ def _intrude(world, cluster, is_rollback=False):
     check = _check(world)
     check.expect_finding("refused|no backup of this cluster", "the cluster is refused")
     assert not is_rollback or check.restored_at(cluster.address) is None, "a member restores an abandoned state"
+    if is_rollback and world.is_certain():
+        assert check.restore_asks(), "a restore returns an abandoned state"
     _stop(world)
     world.cluster = world.rng.choice([original, cluster])
     _start(world, new_history=world.cluster is cluster)

@@ -19,9 +19,9 @@ from quorate.interfaces import NullLog
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
-from quorate.ops.backup.restore import Restored, restore_file, restore_member
+from quorate.ops.backup.restore import Restored, locate_for_restore, restore_file, restore_member
 from quorate.ops.backup.store import atomic_file
-from quorate.ops.backup.target import Target, locate
+from quorate.ops.backup.target import Target
 from quorate.ops.offline.file_origin import DEFAULT_PEER_URL
 from quorate.ops.offline.files import BackupError, leaves, reading
 from quorate.ops.offline.records import RecordCheck
@@ -84,7 +84,8 @@ def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
             file = stack.enter_context(atomic_file(path, f"{os.path.basename(path)}.", ".part"))
         except OSError as error:
             raise ArchiveError(f"failed to create {path}: {reason_of(error)}") from None
-        return restore_file(archive, locate(archive, load_histories(archive.store, archive.progress), target), file)
+        histories = load_histories(archive.store, archive.progress)
+        return restore_file(archive, locate_for_restore(archive, histories, target), file)
 
 
 def _to_data_dir(context: Context, url: str, target: Target, data_dir: str) -> Restored:

@@ -150,6 +150,7 @@ class RefusedCluster:
     address: str = ""  # of the member that the agent asked
     seen_us: SteadyUs = NO_STEADY  # that of the history's head
     is_concurrent: bool = False  # the history's own cluster went on meanwhile, so this one has not taken its place
+    is_from_file: bool = False  # it began with data, which `quorate restore` did not take from an archive
 
     def __str__(self) -> str:
         refused = f"was refused at {show_time(self.time_us)} (agent {self.agent}, revision {self.revision})"

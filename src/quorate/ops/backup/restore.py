@@ -16,10 +16,10 @@ from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
-from quorate.ops.backup.errors import DamagedError
+from quorate.ops.backup.errors import ArchiveError, DamagedError
 from quorate.ops.backup.objects import history_cluster
 from quorate.ops.backup.replay import State, state_at
-from quorate.ops.backup.succession import origin_text
+from quorate.ops.backup.succession import newer_cluster, origin_text
 from quorate.ops.backup.target import Point, Target, locate
 from quorate.ops.offline import restore as offline
 from quorate.ops.offline.restore import BUMP, for_state
@@ -43,6 +43,16 @@ class Restored:
     warnings: list[str]
     bump: int = 0
     cluster_id: int = 0
+
+
+def locate_for_restore(archive: Archive, histories: Sequence[ArchiveHistory], target: Target) -> Point:
+    """Like `locate`, but the operator must confirm the archive's latest state if a refused cluster may be newer."""
+    point = locate(archive, histories, target)
+    if not (target.history or target.revision) and target.time_us is None and (why := newer_cluster(point.history)):
+        raise ArchiveError(
+            f"{why}. To restore the archive's revision {point.revision} anyway, add --history={point.history.label}"
+        )
+    return point
 
 
 def restore_file(archive: Archive, point: Point, file: IO[bytes], keep_history: bool = True) -> Restored:
@@ -73,7 +83,7 @@ def restore_member(
     """
     offline.check_options(disk, options)  # fail before the download
     histories = load_histories(archive.store, archive.progress)
-    point = locate(archive, histories, target)
+    point = locate_for_restore(archive, histories, target)
     origin = origin_text(histories, point.history.name)
     with archive.scratch.file() as file:
         restored = restore_file(archive, point, file, keep_history=bump == 0)

@@ -7,7 +7,7 @@ An empty member restores only the history that was written last. It waits for a 
 
     1. has no snapshot, or is not from the member's address although another one is     see `at_address`
     2. overlapped with another one from that address, until less than a day before      see `contenders`
-    3. ends with the refusal of its own cluster, which may have been rolled back        see `_rollback`
+    3. ends with the refusal of a cluster that may have newer data                      see `newer_cluster`
 
 A member that moves between two addresses more than once looks like two clusters that take turns, so 2 applies to it.
 """
@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.base.shell import shell_word
-from quorate.ops.backup.catalog import ArchiveHistory
+from quorate.ops.backup.catalog import BUMP_MIN, ArchiveHistory
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, show_time
@@ -85,9 +85,7 @@ def certain_history(histories: Sequence[ArchiveHistory], address: str) -> Archiv
         doubt = f"the history {last.name} was written last, but {why}"
     elif usable and len(names := [each.name for each in contenders(usable)]) > 1:
         doubt = f"the histories {', '.join(names)} were written at the same time"
-    elif refusal := _rollback(last, address):
-        doubt = f"the archive's newest state may have been abandoned by a rollback: {refusal}"
-    else:
+    elif not (doubt := newer_cluster(last, address)):
         return last
     raise ArchiveError(f"{doubt}. {manual_restore_advice(last.store.url)}")
 
@@ -102,15 +100,30 @@ def manual_restore_advice(url: str) -> str:
     )
 
 
-def _rollback(history: ArchiveHistory, address: str) -> RefusedCluster | None:
-    """Return the sign that the history's cluster went on from an earlier state, so that its newest is abandoned."""
-    cluster_id = f"{history_cluster(history.name):x}"
+def newer_cluster(history: ArchiveHistory, address: str = "") -> str:
+    """Describe a refused cluster that may have newer data than a history, or return "". `address` is a member's.
+
+    A refusal's revision is that of the first attempt, so a low one does not prove that the cluster's data is older.
+    """
     for each in history.refusals:
-        is_new_cluster = each.revision <= 1 or len({each.history_id, history.head.history_id} - {""}) > 1
-        is_drill = each.is_concurrent or not (history.head.is_at(each.address) or each.address == address)
-        if each.cluster_id == cluster_id and not is_new_cluster and not is_drill:
-            return each
-    return None
+        is_in_place = history.head.is_at(each.address) or each.address == address
+        if is_in_place and _may_be_successor(each, history):
+            return (
+                f"a refused cluster may have newer data than the archive: cluster {each.cluster_id} was refused at "
+                f"{show_time(each.time_us)} (agent {each.agent}, revision {each.revision}), and none of its writes "
+                "since then is archived. If its data still exists, use that instead"
+            )
+    return ""
+
+
+def _may_be_successor(refusal: RefusedCluster, history: ArchiveHistory) -> bool:
+    """Return whether a cluster at the history's address may be its own, or one that was restored to replace it."""
+    head, ids = history.head, {refusal.history_id, history.head.history_id}
+    is_empty = "" in ids and refusal.revision <= 1  # without history IDs, only this shows a new cluster
+    is_same = refusal.cluster_id == f"{history_cluster(history.name):x}" and len(ids - {""}) < 2 and not is_empty
+    if refusal.is_concurrent:  # a copy that has taken over the history looks like the original, unless it was bumped
+        return is_same and refusal.address in head.addresses and refusal.revision < head.revision + BUMP_MIN
+    return is_same or refusal.is_from_file
 
 
 def origin_text(histories: Sequence[ArchiveHistory], restored: str) -> str:

@@ -41,7 +41,7 @@ from quorate.ops.backup.catalog import BUMP_MIN, ArchiveHistory, is_written, lat
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
-from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number
+from quorate.ops.backup.objects import ENCRYPTED, HISTORY, SECOND_US, history_cluster, history_name, history_number
 from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies
 from quorate.ops.backup.records import Head, RefusedCluster, address_of
 from quorate.ops.backup.store import BucketStore, Store
@@ -295,6 +295,8 @@ class Admission:
             address=position.address,
             seen_us=seen_us,
             is_concurrent=is_concurrent,
+            # A Raft entry raises the revision by at most one, and a restore resets the index.
+            is_from_file=position.revision > position.index and not HISTORY.match(applicant.origin),
         )
         recent = [each for each in _refusals(history, position) if seen_us < each.seen_us + RENEW_US]
         is_recorded = any(
