@@ -252,5 +252,5 @@ def test_refusal_is_recognized_if_obstore_changes_its_wording(response: str, exp
 
 @pytest.mark.parametrize("is_large", [False, True])
 def test_requests_are_not_retried_for_longer_than_their_credentials_last(monkeypatch, is_large):
-    monkeypatch.setattr("quorate.ops.backup.store.S3Store", lambda _, retry_config, **__: retry_config)
+    monkeypatch.setattr("obstore.store.S3Store", lambda _, retry_config, **__: retry_config)
     assert open_store("s3://bucket/etcd")._client(is_large)["retry_timeout"].total_seconds() < 300

@@ -17,7 +17,7 @@ from datetime import timedelta
 from typing import IO, Any, Final, NamedTuple
 from urllib.parse import unquote
 
-lazy from obstore.store import AzureStore, GCSStore, S3Store
+lazy import obstore.store
 
 from quorate.base import child_bugs
 from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
@@ -337,7 +337,8 @@ class BucketStore(Store):
 
     def _open(self, is_large: bool, config: dict[str, str]) -> Any:
         bucket = self._bucket
-        kind: Any = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}[bucket.scheme]
+        kinds = {"s3": obstore.store.S3Store, "gs": obstore.store.GCSStore, "az": obstore.store.AzureStore}
+        kind: Any = kinds[bucket.scheme]
         timeout_s, retries, retry_s = RESPONSE_TIMEOUT_S, RETRIES, RETRY_FOR_S
         if is_large:  # only obstore can retry a single part
             timeout_s, retries, retry_s = UPLOAD_TIMEOUT_S, 4 * RETRIES, UPLOAD_RETRY_FOR_S
