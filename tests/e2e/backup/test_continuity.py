@@ -136,8 +136,8 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             with backing_up(path, member.endpoint):
                 expected = content_of_cluster(client)
         assert first.items() <= files_in(path).items()
-    policy = "all:forever,hourly:7d,daily:30d,monthly:1y"
-    assert [each.head.keep for each in load_histories(open_archive(path).store)] == [policy] * 2
+        policy = "all:forever,hourly:7d,daily:30d,monthly:1y"
+        assert [each.head.keep for each in load_histories(open_archive(path).store)] == [policy] * 2
         succeeds("backup", "verify", path)
         restore(open_archive(path), output)
         assert content_of_file(output) == expected

@@ -120,6 +120,10 @@ class Starter:
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
         if tip.replaces and not tip.writer:
             self._log.info(CALLER, "started a new history; `quorate backup prune` prunes the old one", old=tip.replaces)
+        self._warn_of_recipients(tip)
+        return writer
+
+    def _warn_of_recipients(self, tip: Head) -> None:
         if self._settings.plaintext is False and not self._settings.recipients:
             self._log.warn(CALLER, "the recipient is empty, so the archive stays unencrypted; set a public key or none")
         elif tip.snapshot and self._settings.recipients and not tip.recipients:
@@ -127,7 +131,6 @@ class Starter:
         elif tip.recipients not in ([], self._settings.recipients):
             text = "the recipients differ from the previous agent's; a restore of earlier points needs the earlier key"
             self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
-        return writer
 
     async def _record_loss(self, writer: Writer, snapshots: list[str]) -> None:
         """Have the snapshots that a store lacks reported, unless the cluster still has all of their revisions."""
