@@ -190,6 +190,25 @@ def test_certs_client_only_creates_no_server_or_peer_certificate(tmp_path: Path,
     assert "holds a member's certificates" in run_in_process("certs", "--client-only", "etcd1")[2]
 
 
+@pytest.mark.parametrize("layout", ["separate", "kubeadm"])
+def test_certs_gives_an_application_no_key_of_a_member(
+    tmp_path: Path, run_in_process: RunInProcess, layout: str
+) -> None:
+    def files() -> dict[Path, bytes]:
+        return {path: path.read_bytes() for path in tmp_path.glob("pki/*/*")}
+
+    stdout_of(run_in_process("certs", f"--layout={layout}", "--client-cn=root", "etcd1"))
+    stdout_of(run_in_process("certs", "--client-only", "app"))
+    next(tmp_path.glob("pki/etcd1/peer.[cp]*")).unlink()  # its key stays
+    before = files()
+    for words in ("--client-cn=root etcd1 app", "app=192.0.2.1", "--layout=cfssl app"):
+        status, _, stderr = run_in_process("certs", *words.split())
+        assert (status, "with --client-only app" in stderr) == (1, True)
+    assert "holds a member's certificates" in run_in_process("certs", "--client-only", "etcd1")[2]
+    assert files() == before
+    assert "etcd1, renewed" in stdout_of(run_in_process("certs", "etcd1"))
+
+
 def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: RunInProcess) -> None:
     with BlockingClient(url, timeout_s=30) as client:
         client.put("filler", "x" * 100_000)

@@ -9,6 +9,7 @@ renews. A renewal keeps the member's names and addresses unless the argument has
 unless `--client-cn` is given. It warns about whatever it drops. Keys have mode 0600.
 
 With `--client-only`, each argument names an application, whose folder gets only a client certificate and the CA.
+An application's folder never becomes a member's, nor the other way round.
 
 Without a member argument, the files of one member (`--name`, `--hosts`) and the CA key go directly into `--dir`. The
 defaults are then the current directory and the cfssl layout. The layouts:
@@ -360,9 +361,21 @@ def _checked_name(word: str) -> str:
     return name
 
 
+def _holds(folder: Path, *purposes: str) -> bool:
+    """Return whether a folder has a certificate or a key for one of these purposes, in any layout."""
+    patterns = {pattern for layout in LAYOUTS.values() for pattern in (layout.cert, layout.key)}
+    return any((folder / pattern.format(purpose)).exists() for pattern in patterns for purpose in purposes)
+
+
 def _member_request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
     """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
     name = _checked_name(word)
+    if _holds(home / name, "client", "healthcheck-client") and not _holds(home / name, "server", "peer"):
+        raise CertsError(
+            f"{home / name} holds an application's certificate, and a member's key would give it access to all data; "
+            f"nothing was changed. Renew it in a separate command, with --client-only {name}. If {name} is a member, "
+            "first move that folder away"
+        )
     _, replace, others = word.partition("=")
     given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
     earlier = _earlier_names(home / name, layout)
@@ -381,7 +394,7 @@ def _client_request(word: str, home: Path, layout: Layout, client_cn: str | None
         raise CertsError(f"invalid name {word!r}: a client certificate has no host names")
     if not (home / "ca" / layout.cert.format("ca")).exists():
         raise CertsError(f"{home} has no CA: set --dir to the directory that holds the members' certificates")
-    if (folder / layout.cert.format("peer")).exists():
+    if _holds(folder, "server", "peer"):
         raise CertsError(f"{folder} holds a member's certificates: choose another name for the application")
     earlier = _earlier_names(folder, layout)
     return Request(word, folder, {}, client_cn or earlier.client_cn or word, earlier)
