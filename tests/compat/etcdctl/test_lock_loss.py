@@ -1,6 +1,8 @@
 """`etcdctl lock` and `elect` notice when they lose the lock, and only then. They release it despite failures."""
 
 import signal
+import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -17,7 +19,7 @@ from tests.compat.etcdctl.auth import invalidate_tokens, member_with_auth
 from tests.compat.etcdctl.comparison import LIMIT_S, Job, Setup
 from tests.compat.members import restart_with_open_streams, running_single
 from tests.support.cluster import cluster
-from tests.support.oracle import Member
+from tests.support.oracle import QUORATE, Member
 from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
@@ -91,7 +93,8 @@ def test_holder_without_a_command_exits_with_an_error(
 def test_loss_is_reported_at_once_and_the_command_finishes(
     member: Member, client: BlockingClient, start: Start, tmp_path: Path, status: int, expected: int
 ) -> None:
-    job = start(member, "lock", "a", LONG_TTL, *script(f"echo $ETCD_LOCK_KEY; work; echo end; exit {status}", tmp_path))
+    command = script(f"echo $ETCD_LOCK_KEY; work; echo end; exit {status}", tmp_path)
+    job = start(member, "lock", "a", LONG_TTL, "--stop-on-loss=false", *command)
     lose(client, job)
     until(lambda: DELETED in job.errors())
     assert job.process.poll() is None
@@ -100,14 +103,14 @@ def test_loss_is_reported_at_once_and_the_command_finishes(
     until(lambda: job.lines[-1] == "end\n")
 
 
-def test_stop_on_loss_ends_children_orphans_and_processes_that_ignore_sigterm(
+def test_loss_ends_children_orphans_and_processes_that_ignore_sigterm(
     member: Member, client: BlockingClient, start: Start, tmp_path: Path
 ) -> None:
     text = """echo $ETCD_LOCK_KEY; trap 'echo terminated; exit' TERM
         sleep 60 & echo $!
         (setsid sh -c 'trap "" TERM; echo $$; exec sleep 60' &)
         work"""
-    job = start(member, "lock", "a", LONG_TTL, "--stop-on-loss", *script(text, tmp_path))
+    job = start(member, "lock", "a", LONG_TTL, *script(text, tmp_path))
     job.wait_lines(3)
     processes = [psutil.Process(int(line)) for line in job.lines[1:]]
     lose(client, job)
@@ -117,12 +120,41 @@ def test_stop_on_loss_ends_children_orphans_and_processes_that_ignore_sigterm(
     until(lambda: job.lines[-1] == "terminated\n")
 
 
-def test_stop_on_loss_keeps_the_status_of_a_command_that_held_the_lock(
+def test_command_that_held_the_lock_keeps_its_status(
     member: Member, client: BlockingClient, start: Start, tmp_path: Path
 ) -> None:
-    job = start(member, "lock", "a", "--stop-on-loss", *script("(true &); echo; exit 7", tmp_path))
+    job = start(member, "lock", "a", *script("(true &); echo; exit 7", tmp_path))
     assert (job.process.wait(LIMIT_S), job.errors()) == (7, "Error: exit status 7\n")
     assert client.range("a/", prefix=True).count == 0
+
+
+def test_status_is_kept_if_etcdctl_inherits_an_ignored_sigchld(member: Member, client: BlockingClient) -> None:
+    words = [*QUORATE, "ctl", f"--endpoints={member.endpoint}", "lock", "a", "--", "sh", "-c", "exit 7"]
+    assert subprocess.run(["env", "--ignore-signal=CHLD", *words], timeout=LIMIT_S, check=False).returncode == 7
+
+
+def test_command_gets_sigterm_if_etcdctl_is_killed(
+    member: Member, client: BlockingClient, start: Start, tmp_path: Path
+) -> None:
+    job = start(member, "lock", "a", *script("trap 'echo terminated; exit' TERM; echo; work", tmp_path))
+    job.process.kill()
+    until(lambda: job.lines[-1] == "terminated\n")
+
+
+def test_command_that_ignores_sigterm_is_killed_by_the_end_of_its_lease(
+    member: Member, start: Start, tmp_path: Path
+) -> None:
+    text = f"trap '' TERM; echo; while :; do touch {tmp_path}/alive; sleep 0.02; done"
+    job = start(member, "lock", "unrenewed", "--ttl=3", "--", "sh", "-c", text)
+    assert member.process is not None
+    pause(member.process.pid)
+    paused_s = time.time()
+    try:
+        assert job.process.wait(LIMIT_S) == 1
+    finally:
+        member.process.send_signal(signal.SIGCONT)
+    assert NOT_RENEWED in job.errors()
+    assert (tmp_path / "alive").stat().st_mtime < paused_s + 3 + 0.7  # the rest is for a busy machine
 
 
 def test_holder_gives_up_by_its_own_clock_if_the_cluster_is_silent(member: Member, start: Start) -> None:

@@ -18,6 +18,7 @@ from google.protobuf.message import Message
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.lease import Renewal
+from quorate.cli.etcdctl.process_tree import GRACE_S as STOP_GRACE_S
 from quorate.cli.etcdctl.process_tree import ProcessTree, start_command
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.etcdctl.session_watch import Watch
@@ -37,6 +38,8 @@ ELECT_TTL_S = 60
 POLL_INTERVAL_S = 0.1
 HOLD_POLL_S = 0.02
 LOSS_MARGIN_S = 0.2  # a holder gives up this long before its lease can expire
+STOP_SHARE = 0.05  # a command gets SIGTERM when this share of the TTL is left, if that is more than LOSS_MARGIN_S
+KILL_MARGIN_S = 0.1  # it gets SIGKILL this long before the lease can expire
 RECHECK_S = 1.0  # timeout for reading the holder's key, and the interval between attempts
 LEAVE_TIMEOUT_S = 5.0  # for one attempt to delete the key, and for all attempts after a signal
 FIRST_LEAVE_S = 1.0  # the first attempt is short, so that a hung member leaves time for the others
@@ -67,6 +70,7 @@ class QueueEntry:
         self.name = name
         self.prefix = encode(name) + b"/"
         self.lease = granted.ID
+        self.ttl_s = granted.TTL
         self.key = self.prefix + b"%x" % granted.ID
         self.revision = 0
         self.header_revision = 0  # a revision at which this entry was first; it grows from holder to holder
@@ -159,13 +163,13 @@ class Holder:
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
-    def hold(self, finished: Callable[[], bool]) -> str:
+    def hold(self, finished: Callable[[], bool], margin_s: float = LOSS_MARGIN_S) -> str:
         """Wait until `finished` returns true. If the entry is lost before then, return the reason."""
         renewal = self._entry.renewal
         try:
             while True:
                 done = finished()
-                if renewal.left_s <= LOSS_MARGIN_S:
+                if renewal.left_s <= margin_s:
                     return NOT_RENEWED
                 if self._deleted or renewal.lost:
                     return DELETED
@@ -301,12 +305,15 @@ def _locked_command(entry: QueueEntry, command: list[str], stop_on_loss: bool) -
     variables = {b"ETCD_LOCK_REV": b"%d" % entry.header_revision, b"ETCD_LOCK_KEY": entry.key}
     tree = ProcessTree() if stop_on_loss else None
     try:
-        process = start_command(command, variables, subprocess.DEVNULL)
+        process = start_command(command, variables, subprocess.DEVNULL, tree.end_with_parent if tree else None)
     except OSError as error:
         entry.leave()
         raise ExitError(ERROR, start_text(command[0], error)) from None
     holder = Holder(entry)
-    reason = holder.hold(lambda: (process.poll() if tree is None else tree.poll(process)) is not None)
+    if tree is None:
+        reason = holder.hold(lambda: process.poll() is not None)
+    else:
+        reason = _hold_or_stop(entry, holder, tree, process)
     if not reason:
         try:
             reason = "" if holder.release(signals) else DELETED
@@ -315,17 +322,24 @@ def _locked_command(entry: QueueEntry, command: list[str], stop_on_loss: bool) -
             if process.returncode == 0:
                 raise ExitError(ERROR, f"the command succeeded, but {text}") from None
             _report(f"Warning: {text}")  # the command's failure is the more important error
-    if reason and tree is not None:
-        tree.terminate(process)
-        _report_loss("lock", entry, reason)
-        tree.wait_or_kill(process)
-        raise ExitError(ERROR, "the command was stopped because the lock was lost")
     if reason:
         _report_loss("lock", entry, reason)
     if status := process.wait():
         raise ExitError(status if status > 0 else 255, end_text(status))
     if reason:
-        raise ExitError(ERROR, "the lock was lost before the command finished; --stop-on-loss would have stopped it")
+        raise ExitError(ERROR, "the lock was lost before the command finished")
+
+
+def _hold_or_stop(entry: QueueEntry, holder: Holder, tree: ProcessTree, process: subprocess.Popen[bytes]) -> str:
+    """Like `Holder.hold`. If the lock is lost while the command runs, stop the command, and raise ExitError."""
+    margin_s = min(max(entry.ttl_s * STOP_SHARE, LOSS_MARGIN_S), STOP_GRACE_S + KILL_MARGIN_S)
+    reason = holder.hold(lambda: tree.poll(process) is not None, margin_s)
+    if process.returncode is not None:
+        return reason
+    tree.stop(process, entry.renewal.left_s - KILL_MARGIN_S)
+    _report_loss("lock", entry, reason)  # not earlier, because a write to stderr can block
+    tree.wait(process)
+    raise ExitError(ERROR, "the command was stopped because the lock was lost")
 
 
 def elect(context: Context) -> None:

@@ -1,4 +1,4 @@
-"""Starts the command of `lock` or `watch`, and stops it with all its processes for `lock --stop-on-loss`.
+"""Starts the command of `lock` or `watch`, and stops it with all its processes if the lock is lost.
 
 The command stays in etcdctl's process group. In a group of its own, it could not prompt on the terminal, and would miss
 Ctrl-C and a supervisor's signals to the group. So its descendants are found in /proc, and etcdctl adopts those whose
@@ -10,20 +10,26 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 lazy import ctypes
 
-GRACE_S = 2.0  # between SIGTERM and SIGKILL; short, because the next holder may already be running
+GRACE_S = 2.0  # the most between SIGTERM and SIGKILL; short, because the next holder may already be running
 POLL_INTERVAL_S = 0.02
+PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 
 
 def start_command(
-    command: list[str], variables: dict[bytes, bytes], stdin: int | None = None
+    command: list[str],
+    variables: dict[bytes, bytes],
+    stdin: int | None = None,
+    prepare: Callable[[], None] | None = None,
 ) -> subprocess.Popen[bytes]:
     """Start a command with the descriptors and environment that etcdctl was given, plus `variables`. Raises OSError.
 
-    etcdctl's own sockets and files are not inherited, because Python opens them with close-on-exec.
+    etcdctl's own sockets and files are not inherited, because Python opens them with close-on-exec. `prepare`
+    runs in the new process, before the command, so it must take no lock.
     """
     env = os.environb.copy()
     # In the C locale, Python overwrites LC_CTYPE as it starts. Only Linux keeps the original value.
@@ -35,17 +41,26 @@ def start_command(
     # A shell ignores SIGQUIT in a background job. Upstream's command does not inherit that.
     if signal.getsignal(signal.SIGQUIT) == signal.SIG_IGN:
         signal.signal(signal.SIGQUIT, lambda *_: None)
-    return subprocess.Popen(command, env=env | variables, stdin=stdin, close_fds=False)
+    if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:  # the kernel would discard the command's status
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    return subprocess.Popen(command, env=env | variables, stdin=stdin, close_fds=False, preexec_fn=prepare)  # noqa: PLW1509
 
 
 class ProcessTree:
     """The descendants of this process. Create it before starting the command."""
 
     def __init__(self) -> None:
-        if sys.platform == "linux":
-            ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+        self._prctl = ctypes.CDLL(None).prctl if sys.platform == "linux" else None
+        self._set(PR_SET_CHILD_SUBREAPER, 1)
         self._inherited = set(_children().get(os.getpid(), []))  # as after `helper & exec etcdctl ...`
-        self._kill_s = 0.0
+
+    def _set(self, option: int, value: int) -> None:
+        if self._prctl is not None:
+            self._prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
+
+    def end_with_parent(self) -> None:
+        """In the command's process, ask for SIGTERM if etcdctl is killed, because nothing then renews the lease."""
+        self._set(PR_SET_PDEATHSIG, signal.SIGTERM)
 
     def poll(self, command: subprocess.Popen[bytes]) -> int | None:
         """Like `command.poll`, but also reap adopted processes that have exited."""
@@ -56,14 +71,18 @@ class ProcessTree:
                 self._inherited.discard(exited[0])
         return command.returncode
 
-    def terminate(self, command: subprocess.Popen[bytes]) -> None:
-        """Send SIGTERM to all processes."""
-        self._kill_s = time.monotonic() + GRACE_S
-        self._send(command, signal.SIGTERM)
+    def stop(self, command: subprocess.Popen[bytes], limit_s: float) -> None:
+        """Send SIGTERM to all processes, and SIGKILL to those that outlast `limit_s` or GRACE_S."""
+        kill_s = time.monotonic() + min(limit_s, GRACE_S)
+        running = self._send(command, signal.SIGTERM)
+        while running and time.monotonic() + POLL_INTERVAL_S < kill_s:
+            time.sleep(POLL_INTERVAL_S)
+            running = self._send(command, 0)
+        self._send(command, signal.SIGKILL)
 
-    def wait_or_kill(self, command: subprocess.Popen[bytes]) -> None:
-        """After `terminate`, wait until all processes have exited. Kill those that outlast GRACE_S."""
-        while self._send(command, signal.SIGKILL if time.monotonic() >= self._kill_s else 0):
+    def wait(self, command: subprocess.Popen[bytes]) -> None:
+        """After `stop`, wait until all processes have exited. Kill those that were started meanwhile."""
+        while self._send(command, signal.SIGKILL):
             time.sleep(POLL_INTERVAL_S)
 
     def _send(self, command: subprocess.Popen[bytes], number: int) -> bool:
