@@ -94,7 +94,7 @@ def stepped(source: Cluster, target: Cluster) -> Iterator[Mirror]:
     sessions = [Session([each.member.endpoint], None, False, 30, client_limits()) for each in (source, target)]
     for session in sessions:
         session.log_in("root", "toor")
-    context = SimpleNamespace(number=lambda _: 128, on=lambda _: False, print=print)
+    context = SimpleNamespace(number=lambda _: 128, values={}, print=print)
     yield Mirror(context, *[Side(each, b"app/") for each in sessions])
     for session in sessions:
         session.close()
@@ -129,7 +129,7 @@ def test_only_the_renamed_keys_change(
     expected = {prefix + key: "old" for prefix in ("", "app/", "copy/", "copy/app/") for key in "xy"}
     target.write({**expected})
     revision = source.write({"app/x": "new", "app/y": "new"})
-    with mirroring(source, target, *flags.split(), *[f"--rev={revision}"] * from_revision):
+    with mirroring(source, target, *flags.split(), "--prune=false", *[f"--rev={revision}"] * from_revision):
         written = until(lambda: {key for key, value in target.contents().items() if value == "new"})
         assert written <= {f"{renamed}x", f"{renamed}y"}
         expected |= {f"{renamed}x": "new", f"{renamed}y": "new"}
@@ -162,6 +162,29 @@ def test_extra_keys_are_deleted_only_on_request(source: Cluster, target: Cluster
         (warning,) = job.end(signal.SIGINT).stderr.splitlines()
     assert ("deleted 21 keys" if prune else 'has 21 keys under "to/"') in warning
     assert '"to/00", "to/02", "to/04", ...' in warning
+
+
+@pytest.mark.parametrize("from_revision", [False, True])
+@pytest.mark.parametrize(
+    ("flag", "to"), [("--prefix=app/", "app/"), ("--dest-prefix=to/", "to/"), ("--no-dest-prefix", "")]
+)
+def test_extra_keys_are_refused_before_any_write_and_a_restart_without_them_needs_no_flag(
+    source: Cluster, target: Cluster, flag: str, to: str, from_revision: bool
+) -> None:
+    before = {f"{to}a": "old", f"{to}z": "old"}
+    target.write({**before})
+    revision = source.write({"app/a": "new", "app/b": "new", "app/gone": "new"})
+    source.write({"app/gone": None})
+    flags = ["--prefix=app/", flag, *[f"--rev={revision}"] * from_revision]
+    with mirroring(source, target, *flags) as job:
+        code, error = error_of(job)
+    assert (code, target.contents()) == (1, before)
+    assert all(text in error for text in ("has 1 key", f'"{to}z"', "with --prune ", "--prune=false"))
+    target.write({f"{to}z": None})
+    if from_revision:
+        target.write({f"{to}gone": "new"})  # the changes from --rev on delete it
+    with mirroring(source, target, *flags):
+        target.expect({f"{to}a": "new", f"{to}b": "new"})
 
 
 @pytest.mark.parametrize(("flag", "reason"), [("--rev=2", "--rev skips"), ("--no-dest-prefix", "delete source keys")])
@@ -206,7 +229,7 @@ def test_outages_are_reported_with_a_list_of_destinations(source: Cluster, targe
         source.expect({"app/a": "2", "back/a": "2"})
 
 
-def test_destination_user_needs_no_read_permission(source: Cluster, target: Cluster) -> None:
+def test_destination_user_without_read_permission_needs_prune_false(source: Cluster, target: Cluster) -> None:
     with target.client() as client:
         client.role_add("writer")
         client.role_grant("writer", "write", "app/", prefix=True)
@@ -214,8 +237,10 @@ def test_destination_user_needs_no_read_permission(source: Cluster, target: Clus
         client.user_grant_role("writer", "writer")
     source.write({"app/a": "1"})
     with mirroring(source, target, "--prefix=app/", "--dest-user=writer:secret") as job:
+        assert error_of(job)[0] == 1
+        assert ("--prune=false" in job.errors(), target.contents()) == (True, {})
+    with mirroring(source, target, "--prefix=app/", "--dest-user=writer:secret", "--prune=false"):
         target.expect({"app/a": "1"})
-        assert "cannot check for keys" in job.end(signal.SIGINT).stderr
 
 
 @pytest.mark.tier("release")
@@ -303,14 +328,14 @@ def test_copy_continues_after_a_compaction(source: Cluster, target: Cluster, mon
     def compact_once(key: bytes) -> None:
         written.append(key)
         if len(written) == 2:
-            source.write({"app/a": "2"})
+            source.write({"app/a": "2", "app/b": None})
             source.compact()
 
     with stepped(source, target) as mirror:
         before_puts(mirror, monkeypatch, compact_once)
         mirror.copy()
     assert written == [b"app/a", b"app/b", b"app/a", b"app/c"]
-    assert target.contents() == {"app/a": "2", "app/b": "1", "app/c": "1"}
+    assert target.contents() == {"app/a": "2", "app/c": "1"}
 
 
 def test_write_is_repeated_unless_it_is_rejected(

@@ -92,7 +92,10 @@ MIRROR_FLAGS = [
     number("max-txn-ops", "Maximum number of operations permitted in a transaction during syncing updates.", 128, UINT),
     switch("no-dest-prefix", "mirror key-values to the root of the destination cluster"),
     text("prefix", "Key-value prefix to mirror"),
-    switch("prune", "Delete keys under the destination prefix that the source does not have").replace(hidden=True),
+    switch(
+        "prune",
+        "Delete keys under the destination prefix that the source lacks; =false keeps them (default: refuse to start)",
+    ).replace(hidden=True),
     number("rev", "Specify the kv revision to start to mirror"),
 ]
 

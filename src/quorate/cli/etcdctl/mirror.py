@@ -11,9 +11,10 @@ import signal
 import sys
 import threading
 import time
+from array import array
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from itertools import count
 
 from quorate import errors
@@ -38,7 +39,8 @@ RECENT_KEYS = 1000
 REPORT_S = 30.0
 OUTAGE_S = 5.0  # a call that takes longer is reported
 MONITOR_POLL_S = 0.25
-NAMED_KEYS = 3  # in the warning about keys that only the destination has
+REPLAY_IDLE_S = 3.0  # a watch of past revisions has caught up if it is silent for this long
+NAMED_KEYS = 3  # in a message about keys that only the destination has
 COPY_AGAIN = "Run make-mirror without --rev to copy all keys again, and add --prune to also remove deleted keys"
 
 
@@ -161,49 +163,34 @@ def _delete(key: bytes) -> pb.RequestOp:
     return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
 
 
-class ExtraKeys:
-    """Finds the keys that only the destination has, by reading its keys in step with the source's."""
+def _only_in(target: Side, source: Side, revision: int) -> Iterator[bytes]:
+    """Yield the destination's keys that the source lacks at a revision, by reading both sides in step."""
+    mirrored = (target.prefix + kv.key.removeprefix(source.prefix) for kv in source.scan(revision, keys_only=True))
+    ahead: bytes | None = b""
+    for kv in target.scan(0, keys_only=True):
+        while ahead is not None and ahead < kv.key:
+            ahead = next(mirrored, None)
+        if ahead != kv.key:
+            yield kv.key
 
-    def __init__(self, target: Side, prune: bool) -> None:
-        self._target = target
-        self._prune = prune
-        self._count = 0
+
+class KeyNames:
+    """The number of some keys, and the names of the first ones."""
+
+    def __init__(self, keys: Iterable[bytes] = ()) -> None:
+        self.count = 0
         self._named: list[str] = []
-        self._keys = (kv.key for kv in target.scan(0, keys_only=True))
-        try:
-            self._next = next(self._keys, None)
-        except CallError as error:
-            if error.code != errors.PERMISSION_DENIED:
-                raise
-            if prune:
-                raise ExitError(ERROR, f"--prune cannot read the destination prefix: {error.text}") from None
-            _warn(f"cannot check for keys that only the destination has: {error.text}")
-            self._next = None
+        for key in keys:
+            self.add(key)
 
-    def advance(self, key: bytes | None) -> None:
-        """Pass the destination's keys up to `key`, which is the next mirrored key. With None, pass all the rest."""
-        while self._next is not None and (key is None or self._next <= key):
-            if self._next != key:
-                self._count += 1
-                if self._count <= NAMED_KEYS:
-                    self._named.append(quote(self._next))
-                if self._prune:
-                    self._target.write([_delete(self._next)])
-            self._next = next(self._keys, None)
+    def add(self, key: bytes) -> None:
+        self.count += 1
+        if self.count <= NAMED_KEYS:
+            self._named.append(quote(key))
 
-    def finish(self) -> None:
-        self.advance(None)
-        if self._count:
-            keys = "1 key" if self._count == 1 else f"{self._count} keys"
-            names = ", ".join(self._named) + (", ..." if self._count > NAMED_KEYS else "")
-            if self._prune:
-                _warn(f"deleted {keys} that only the destination had: {names}")
-            else:
-                where = f" under {quote(self._target.prefix)}" if self._target.prefix else ""
-                _warn(
-                    f"the destination has {keys}{where} that the source does not have: {names}. To delete such keys, "
-                    "run make-mirror with --prune"
-                )
+    def describe(self, what: str) -> str:
+        keys = "1 key" if self.count == 1 else f"{self.count} keys"
+        return f"{keys} {what}: {', '.join(self._named)}{', ...' if self.count > NAMED_KEYS else ''}"
 
 
 class Mirror:
@@ -218,6 +205,7 @@ class Mirror:
         self.revision = 0  # of the source; all changes up to it have been copied
         self.summary: Summary | None = None  # of the source at `revision`; None if that could not be read
         self.total = 0
+        self.prune = context.on("prune") if "prune" in context.values else None  # None refuses extra keys
 
     def monitor(self) -> None:
         """Print the count and report outages. This runs in its own thread, because calls block during an outage."""
@@ -253,25 +241,93 @@ class Mirror:
         """Copy the existing keys. After a compaction, start over, but skip the copied keys that have not changed."""
         first_revision = self.revision = self.source_revision()
         last_copied = b""
+        copied = array("q")  # hashes, which take less memory than the keys
         while True:
-            extra = ExtraKeys(self.target, self.context.on("prune"))
             self.summary = Summary()
             try:
+                self.settle_extra_keys(self.revision, set(copied))
                 for kv in self.source.scan(self.revision):
                     self.summary.put(kv)
-                    if not (key := self.key(kv.key)):
-                        continue
-                    extra.advance(key)
-                    if key > last_copied or kv.mod_revision > first_revision:
+                    key = self.key(kv.key)
+                    if key and (key > last_copied or kv.mod_revision > first_revision):
                         self.put(key, kv.value)
+                        copied.append(hash(key))
                         last_copied = max(last_copied, key)
             except CallError as error:
                 if error.text != errors.COMPACTED.text:
                     raise
                 self.revision = self.source_revision()
             else:
-                extra.finish()
                 return
+
+    def can_read_target(self) -> bool:
+        """Return whether the destination prefix is readable. Raises ExitError if not, except with --prune=false."""
+        try:
+            self.target.call(methods.RANGE, pb.RangeRequest(key=self.target.start, range_end=self.target.end, limit=1))
+        except CallError as error:
+            if error.code != errors.PERMISSION_DENIED:
+                raise
+            if self.prune is False:
+                return False
+            raise ExitError(
+                ERROR,
+                f"cannot check for keys that only the destination has: {error.text}. Run make-mirror with a "
+                f"--dest-user that may read {quote(self.target.prefix)}, or with --prune=false to keep any such keys",
+            ) from None
+        return True
+
+    def settle_extra_keys(self, revision: int, copied: set[int]) -> None:
+        """Delete, keep or refuse the keys that the source lacks. `copied` has hashes of those that this run wrote."""
+        if not self.can_read_target():
+            return
+        deleted, kept = KeyNames(), KeyNames()
+        try:
+            for key in _only_in(self.target, self.source, revision):
+                if self.prune or hash(key) in copied:
+                    self.target.write([_delete(key)])
+                    deleted.add(key)
+                else:
+                    kept.add(key)
+        finally:
+            if deleted.count:
+                _warn(f"deleted {deleted.describe('that only the destination had')}")
+        self.keep_or_refuse(kept, "Run make-mirror with --prune")
+
+    def check_resumed(self) -> None:
+        """With --rev, refuse the keys that the source lacks, unless the changes from that revision on delete them."""
+        if self.prune is not None or not self.can_read_target():
+            return
+        extra = set(_only_in(self.target, self.source, 0))
+        current = self.source_revision()
+        request = pb.WatchCreateRequest(
+            key=self.source.start,
+            range_end=self.source.end,
+            start_revision=self.revision + 1,
+            filters=[pb.WatchCreateRequest.NOPUT],
+        )
+        with closing(Watch(self.source.session, request)) as watch:
+            reached = self.revision
+            while extra and reached < current:
+                response = self.source.retried(lambda: watch.take(time.monotonic() + REPLAY_IDLE_S))
+                if response is None or not response.events:
+                    break
+                extra -= {self.target.prefix + each.kv.key.removeprefix(self.source.prefix) for each in response.events}
+                reached = response.events[-1].kv.mod_revision
+        self.keep_or_refuse(KeyNames(sorted(extra)), "Run make-mirror without --rev and with --prune")
+
+    def keep_or_refuse(self, extra: KeyNames, how_to_prune: str) -> None:
+        """Raise ExitError if there are keys that the source lacks, or with --prune=false warn of them."""
+        if not extra.count:
+            return
+        where = f"under {quote(self.target.prefix)}" if self.target.prefix else "in its whole keyspace"
+        found = extra.describe(f"{where} that the source does not have")
+        if self.prune is None:
+            raise ExitError(
+                ERROR,
+                f"the destination has {found}. {how_to_prune} to delete all such keys, even those that other clients "
+                "wrote. To keep them, add --prune=false",
+            )
+        _warn(f"the destination has {found}")
 
     def put(self, key: bytes, value: bytes) -> None:
         self.target.call(methods.PUT, pb.PutRequest(key=key, value=value))
@@ -381,15 +437,17 @@ def run(context: Context) -> None:
         mirror = Mirror(context, source, Side(destination, b"" if no_prefix else prefix or source.prefix))
         mirror.revision = max(context.number("rev") - 1, 0)
         threading.Thread(target=mirror.monitor, daemon=True).start()
-        if context.on("prune"):
+        if mirror.prune:
             if mirror.revision:
                 raise bad_args("`--prune` and `--rev` cannot be set at the same time, because --rev skips the copy")
             _refuse_to_prune_source(source, mirror.target)
         _check_for_loop(source, mirror.target)
         if not mirror.revision:
             mirror.copy()
-        elif (current := mirror.source_revision()) < mirror.revision:
-            _warn(f"the source is only at revision {current}. Nothing is copied before it reaches --rev")
+        else:
+            mirror.check_resumed()
+            if (current := mirror.source_revision()) < mirror.revision:
+                _warn(f"the source is only at revision {current}. Nothing is copied before it reaches --rev")
         mirror.follow()
     except RestoredError:
         raise ExitError(ERROR, f"a cluster was restored from a backup or replaced. {COPY_AGAIN}") from None
