@@ -1,20 +1,24 @@
-"""`quorate recover` while the cluster still runs. tests/e2e/docs/test_standby.py covers mutual TLS."""
+"""`quorate recover` while the cluster still runs. tests/e2e/docs/test_standby.py covers valid certificates."""
 
 import json
 import os
+import shutil
 import socket
 import subprocess
+from contextlib import closing
 
 import pytest
 
+from tests.support.certificates import Authority
 from tests.support.cluster import cluster
-from tests.support.oracle import QUORATE, run, running
+from tests.support.oracle import QUORATE, Member, run, running
 from tests.support.ports import free_port
 from tests.support.tiers import BOTH_KINDS
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 REFUSED, NOT_CHECKED = "the cluster is running and has a leader", "could not check whether the cluster still runs"
+CHECK_REFUSED = "a member is running, but refused the check"
 ROOT_USER = "--user=root:word"
 
 
@@ -33,6 +37,15 @@ def made(request):
 def copy(made, tmp_path):
     subprocess.run(["cp", "-a", made.members[0].data_dir, tmp_path / "copy"], check=True)
     return tmp_path / "copy"
+
+
+@pytest.fixture(scope="module")
+def survivor():
+    """The data directory of a member whose cluster no longer runs."""
+    with cluster(["quorate"] * 2) as two:
+        for member in two.members:
+            member.kill()
+        yield two.members[0].data_dir
 
 
 def recover(data_dir, *flags, env=None):
@@ -63,21 +76,64 @@ def test_dry_run_report_and_new_peer_url_are_not_refused(copy):
     assert "a second cluster" in warning_of(recover(copy, ROOT_USER, f"--peer-urls=http://127.0.0.1:{free_port()}"))
 
 
-@pytest.mark.parametrize(("flags", "reason"), [([], "user name is empty"), (["--cacert=lost.pem"], "open lost.pem")])
-def test_recovery_continues_with_a_warning_if_it_cannot_ask(copy, flags, reason):
-    warning = warning_of(recover(copy, *flags))
-    assert NOT_CHECKED in warning
-    assert reason in warning
+@pytest.mark.parametrize(
+    ("flags", "env", "reason"),
+    [
+        ([], {}, "user name is empty"),
+        (["--user=root:stale"], {}, "authentication failed"),
+        (["--cacert=lost.pem"], {}, "open lost.pem"),
+        ([], {"ETCDCTL_USER": "root"}, "user name is empty"),  # the password is not prompted for
+    ],
+)
+def test_refused_login_prevents_a_recovery(copy, flags, env, reason):
+    before = os.listdir(copy / "member")
+    done = recover(copy, *flags, env=env)
+    assert (done.returncode, os.listdir(copy / "member")) == (1, before)
+    assert CHECK_REFUSED in done.stderr
+    assert reason in " ".join(done.stderr.split())
 
 
-def test_missing_password_is_not_prompted_for(copy):
-    warning = warning_of(recover(copy, env={"ETCDCTL_USER": "root"}))
-    assert "user name is empty" in warning
-    assert "means that a member runs" in warning
+def test_rehearsal_at_a_new_peer_url_needs_no_login(made, copy):
+    assert CHECK_REFUSED in recover(copy, f"--peer-urls={made.members[1].peer_url}").stderr
+    assert "A member is running" in warning_of(recover(copy, "--peer-urls=unix://peer:1"))
+
+
+@pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
+def test_tls_error_prevents_a_recovery_but_unusable_settings_alone_do_not(kind, version, survivor, tmp_path):
+    shutil.copytree(survivor, tmp_path / "data")
+    ca, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other")
+    pair, foreign, url = ca.issue("server"), other.issue("client"), f"https://127.0.0.1:{free_port()}"
+    trusted = f"--cacert={ca.cert}"
+    with closing(
+        Member(kind, flags=[*pair.flags(), f"--trusted-ca-file={ca.cert}", f"--tls-max-version={version}"])
+    ) as member:
+        member.flags.append(f"--listen-client-urls={member.url},{url}")
+        member.start()
+        for flags in (
+            [f"--cacert={other.cert}"],
+            [trusted],
+            [trusted, f"--cert={foreign.cert}", f"--key={foreign.key}"],
+        ):
+            done = recover(tmp_path / "data", f"--endpoints={url}", *flags)
+            assert (done.returncode, CHECK_REFUSED in done.stderr) == (1, True), done.stderr
+    assert NOT_CHECKED in warning_of(recover(tmp_path / "data", f"--endpoints={url}", "--cacert=lost.pem"))
 
 
 def test_malformed_endpoint_does_not_skip_the_check(copy):
     assert REFUSED in recover(copy, ROOT_USER, "--endpoints=127.0.0.1:x").stderr
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", BOTH_KINDS)
+def test_member_with_authentication_but_without_quorum_does_not_prevent_a_recovery(kind):
+    with cluster([kind] * 2, ["--bcrypt-cost=4"]) as two:
+        two.wait_healthy()
+        (survivor,), leader = two.followers(), two.leader()
+        for command in ("user add root:word", "auth enable"):
+            two.ctl(leader, *command.split())
+        survivor.kill()
+        assert NOT_CHECKED in warning_of(recover(survivor.data_dir, "--command-timeout=2s", "--user=root:stale"))
 
 
 @pytest.mark.tier("release")

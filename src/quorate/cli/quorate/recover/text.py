@@ -93,12 +93,24 @@ def second_cluster(plan: Plan, endpoint: str) -> str:
     return _wrapped(warning) + "\n"
 
 
-def not_checked(reasons: list[str]) -> str:
+def check_refused(reasons: list[str]) -> str:
+    """Return the error for a refused login or a TLS error, which hides whether the cluster has a leader."""
+    choices = [
+        "Correct --user=NAME:PASSWORD, --cacert, --cert and --key.",
+        "To give up the cluster, stop its members first.",
+        "If those addresses are no longer the cluster's, add --force.",
+    ]
+    details = _list("A recovered member could stop a working cluster", reasons) + _list("What to do", choices)
+    return f"a member is running, but refused the check; nothing was changed\n{details.rstrip()}"
+
+
+def not_checked(reasons: list[str], is_refused: bool) -> str:
     """Return the warning for a cluster whose member list is not available."""
     advice = (
-        "Refused connections and timeouts are expected after quorum loss. But a refused login or a certificate error "
-        "means that a member runs: correct --user=NAME:PASSWORD, --cacert, --cert and --key. If the cluster does run, "
-        "the recovered member can stop it."
+        "A member is running. Never start the recovered member at the address of a member of its cluster."
+        if is_refused
+        else "Refused connections and timeouts are expected after quorum loss. But if the cluster runs where this "
+        "machine cannot reach it, the recovered member can stop it later."
     )
     return f"{_list('Warning: could not check whether the cluster still runs', reasons)[:-1]}{_wrapped(advice)}\n"
 
