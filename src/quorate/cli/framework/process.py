@@ -2,7 +2,8 @@
 
 - Descriptors 0 to 2 are opened on /dev/null if they are closed. Otherwise the first file or socket would get such a
   number, and would receive what is written to stdout or stderr.
-- Output that cannot be written, for example to a full disk, is dropped, because the command has already taken effect.
+- Output that cannot be written, for example to a full disk, is dropped, so that it cannot stop a command halfway.
+  Unlike in Go, `write_failure` reports it afterwards.
 - Signals that the program does not use do not terminate it.
 
 The module also has the error texts of Go's os/exec for child processes. Source: Go's runtime/fds_unix.go and
@@ -60,6 +61,13 @@ def prepare() -> None:
             signal.signal(getattr(signal, f"SIG{name}"), lambda *_: None)
 
 
+def write_failure(stream: TextIO) -> str:
+    """Flush a standard stream. If any of its output was dropped, return the reason, and otherwise ""."""
+    stream.flush()
+    raw = getattr(getattr(stream, "buffer", None), "raw", None)
+    return raw.failure if isinstance(raw, _Descriptor) else ""
+
+
 def hold_signals(hold: bool) -> None:
     """Block or unblock SIGINT and SIGTERM."""
     signal.pthread_sigmask(signal.SIG_BLOCK if hold else signal.SIG_UNBLOCK, STOP_SIGNALS)
@@ -96,7 +104,9 @@ def _stream(number: int, present: TextIO | None, errors: str) -> TextIO:
 
 
 class _Descriptor(io.FileIO):
-    """A file descriptor that ignores all write errors except a broken pipe."""
+    """A file descriptor that records the first write error instead of raising it, except for a broken pipe."""
+
+    failure = ""
 
     def write(self, data: Buffer, /) -> int:
         """Write, and return the number of bytes that were written or dropped."""
@@ -104,5 +114,6 @@ class _Descriptor(io.FileIO):
             return super().write(data)
         except BrokenPipeError:
             raise
-        except OSError:
+        except OSError as error:
+            self.failure = self.failure or reason_of(error)
             return memoryview(data).nbytes

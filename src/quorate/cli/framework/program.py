@@ -12,6 +12,7 @@ lazy from typing import Any
 from quorate.base.gotext import encode
 from quorate.cli.framework.command import Command, find, flags_of, word_index
 from quorate.cli.framework.flags import FlagSet, UsageError
+from quorate.cli.framework.process import write_failure
 lazy from quorate.cli.framework.usage import about, unknown_command, usage
 
 ERROR, BAD_CONNECTION, INVALID_INPUT, BAD_FEATURE, INTERRUPTED, BAD_ARGS = 1, 2, 3, 4, 5, 128
@@ -28,6 +29,11 @@ class ExitError(Exception):
 
 def bad_args(text: str) -> ExitError:
     return ExitError(BAD_ARGS, text)
+
+
+def lost_output(reason: str) -> str:
+    """Return the error text for a result of `write_failure`."""
+    return f"cannot write to standard output, so the output is incomplete: {reason}"
 
 
 class Context(FlagSet):
@@ -67,6 +73,13 @@ class Program:
 
     def run(self, words: Sequence[str]) -> int:
         """Run the command that the words name, and return the exit status."""
+        status = self._run(words)
+        if not self.matches_upstream and (reason := write_failure(sys.stdout)):
+            self.print_error(lost_output(reason))
+            return ERROR
+        return status
+
+    def _run(self, words: Sequence[str]) -> int:
         path, rest = find(self.root, words, self.abbreviates)
         command = path[-1]
         if len(path) == 1 and (at := word_index(rest, path)) is not None:
@@ -87,9 +100,11 @@ class Program:
         try:
             self.start(command, context)
         except ExitError as stop:
-            sys.stdout.flush()
-            if stop.text:
-                self.print_error(stop.text)
+            try:
+                sys.stdout.flush()
+            finally:  # even if the reader of stdout is gone
+                if stop.text:
+                    self.print_error(stop.text)
             return stop.status
         return 0
 

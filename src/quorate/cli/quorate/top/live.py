@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from quorate.base.gotext import FlagValueError, parse_duration
+from quorate.cli.framework.process import write_failure
 from quorate.cli.framework.terminal import BOLD, DIM, END_SIGNALS, PLAIN, RED, REVERSE
 from quorate.cli.quorate.top import frame
 from quorate.cli.quorate.top.frame import ASCII_BLOCKS, BLOCKS, Slow
@@ -43,13 +44,12 @@ Run `quorate doctor` to diagnose problems."""
 
 
 async def print_lines(access: Access, interval_s: float) -> None:
-    """Print one line of JSON per moment until the process is stopped."""
+    """Print one line of JSON per moment until the process is stopped, or a line cannot be written."""
     async with Recorder(access, interval_s=interval_s, kept_s=0) as recorder:
         moment = None
-        while True:
+        while not write_failure(sys.stdout):
             moment = await recorder.next(moment)
             sys.stdout.write(as_json(moment) + "\n")
-            sys.stdout.flush()
 
 
 def as_json(moment: Moment) -> str:

@@ -48,6 +48,7 @@ class Plan:
         self.lease_alive = Keys()  # they get a lease back that has not ended
         self.lease_taken = Keys()  # in `actions` only with `includes_leased`
         self.made_permanent = Keys()  # they have a lease now, and had none
+        self.takes_keys = False  # a step has `takes_key`
         self.unchanged = 0
         self.size = 0
         self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool, bool]]] = Sorter(scratch)
@@ -161,6 +162,7 @@ class Plan:
         if self.scope.is_namespace(step.key):
             phase = _FIRST if step.action == RESET else _LAST
         self.actions[step.action].add(step.key)
+        self.takes_keys |= step.takes_key
         self.size += step.size
         self._steps.add((phase, created, step[:]), step.size)
         if self.keeps_changes:
