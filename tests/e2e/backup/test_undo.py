@@ -181,7 +181,7 @@ def test_undo_of_one_key_leaves_longer_keys_alone(member: Member, client, key: s
 
 
 @pytest.mark.parametrize("member", ["upstream"], indirect=True)
-def test_undo_names_the_revision_at_the_end_of_the_minute(member: Member, client) -> None:
+def test_minute_means_its_start_in_every_command(member: Member, client) -> None:
     revisions = [
         fill(
             client, ["/registry/leases/node"], json.dumps({"kind": "Lease", "spec": {"renewTime": f"2020-01-01T{at}Z"}})
@@ -190,13 +190,13 @@ def test_undo_names_the_revision_at_the_end_of_the_minute(member: Member, client
     ]
     command = undo(member, "--prefix=/p/", "-w", "json")
     plan = json.loads(succeeds(*command, "--to=2020-01-01T14:05Z"))
-    assert plan["revision"] == revisions[0]
-    assert plan["warnings"][0].endswith(f"replace --to with --revision={revisions[1]}")
-    assert json.loads(succeeds(*command, "--to=2020-01-01T14:05:00Z"))["warnings"] == []
+    assert (plan["revision"], plan["warnings"]) == (revisions[0], [])
+    done = quorate("export", "--all-keys", f"--endpoints={member.endpoint}", "--at=2020-01-01T14:05Z")
+    assert f"at revision {revisions[0]}" in done.stderr
 
 
 @pytest.mark.parametrize("member", ["upstream"], indirect=True)
-def test_restore_and_undo_from_an_archive_warn_about_writes_in_the_given_second(
+def test_restore_and_undo_from_an_archive_leave_out_writes_in_the_given_second(
     member: Member, client, tmp_path: Path
 ) -> None:
     archive = tmp_path / "archive"
@@ -208,9 +208,12 @@ def test_restore_and_undo_from_an_archive_warn_about_writes_in_the_given_second(
         agent.wait(lambda history: history.head.revision == revision)
     client.compact(revision)
     seen = json.loads(succeeds("restore", archive, f"--output={tmp_path}/newest", "-w", "json"))["time"]
-    to, advice = f"--to={seen[:19]}Z", f"replace --to with --revision={revision}\n"
-    assert advice in quorate("restore", archive, to, f"--output={tmp_path}/earlier").stderr
-    assert advice in quorate(*undo(member, "/p/1", to, f"--from={archive}", "--yes")).stderr
+    to = f"--to={seen[:19]}Z"
+    assert (
+        json.loads(succeeds("restore", archive, to, f"--output={tmp_path}/earlier", "-w", "json"))["revision"]
+        < revision
+    )
+    succeeds(*undo(member, "/p/1", to, f"--from={archive}", "--yes"))
     assert content(client) == {b"/p/1": (b"old", 0), b"/p/10": (b"new", 0)}
 
 

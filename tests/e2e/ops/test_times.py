@@ -6,7 +6,6 @@ import re
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
 from unittest.mock import AsyncMock
 
 import pytest
@@ -17,13 +16,13 @@ from quorate.client import Client, EtcdError
 from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.insight_pb2 import TimesOfResponse
+from quorate.proto.insight_pb2 import RevisionAtResponse, TimesOfResponse
+from quorate.server.maintenance.revision_times import RevisionTimes
 from tests.support.in_process import etcdctl
 from tests.support.oracle import running
 from tests.support.tiers import BOTH_KINDS
 
 NOW = datetime(2026, 6, 2, 12, 30, 5).astimezone()
-MINUTE, SECOND = [timedelta(seconds=length, microseconds=-1) for length in (60, 1)]
 
 
 @pytest.mark.parametrize(
@@ -34,13 +33,13 @@ MINUTE, SECOND = [timedelta(seconds=length, microseconds=-1) for length in (60, 
         ("90m", NOW - timedelta(minutes=90)),
         ("1h30m", NOW - timedelta(minutes=90)),
         ("2 days ago", NOW - timedelta(days=2)),
-        ("12:05", NOW.replace(minute=5, second=0) + MINUTE),
-        ("12:30", NOW),
+        ("12:05", NOW.replace(minute=5, second=0)),
+        ("12:30", NOW.replace(second=0)),
         ("12:30:05", NOW),
-        ("13:05:30", NOW.replace(day=1, hour=13, minute=5, second=30) + SECOND),
-        ("2026-06-01 08:00", NOW.replace(day=1, hour=8, minute=0, second=0) + MINUTE),
+        ("13:05:30", NOW.replace(day=1, hour=13, minute=5, second=30)),
+        ("2026-06-01 08:00", NOW.replace(day=1, hour=8, minute=0, second=0)),
         ("2026-06-01 08:00:00.5", NOW.replace(day=1, hour=8, minute=0, second=0, microsecond=500_000)),
-        ("2026-06-01T08:00:00+02:00", datetime(2026, 6, 1, 6, tzinfo=UTC) + SECOND),
+        ("2026-06-01T08:00:00+02:00", datetime(2026, 6, 1, 6, tzinfo=UTC)),
         ("2026-06-02 12:31", NOW.replace(minute=31, second=0)),
     ],
 )
@@ -51,7 +50,7 @@ def test_relative_and_absolute_times_are_parsed(text: str, when: datetime) -> No
 @pytest.mark.parametrize("text", ["2026-12-21 07:08:05 UTC", "2026-12-21T07:08:05z", "07:08:05Z", "7:08:05 GMT"])
 def test_times_with_a_utc_suffix_are_parsed(text: str) -> None:
     now = datetime.fromisoformat("2026-12-21T23:00:00+05:00")
-    assert parse_when(text, now, exact=True) == datetime.fromisoformat("2026-12-21T07:08:05Z")
+    assert parse_when(text, now) == datetime.fromisoformat("2026-12-21T07:08:05Z")
 
 
 @pytest.fixture
@@ -66,9 +65,9 @@ def berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.usefixtures("berlin")
 def test_times_before_a_daylight_saving_change_use_the_old_offset() -> None:
     now = datetime(2026, 3, 29, 4, 0).astimezone()
-    before = datetime(2026, 3, 29, 0, 30, tzinfo=UTC) + MINUTE
+    before = datetime(2026, 3, 29, 0, 30, tzinfo=UTC)
     assert [parse_when(text, now) for text in ("01:30", "2026-03-29 01:30")] == [before] * 2
-    assert parse_when("05:00", now) == datetime(2026, 3, 28, 4, 0, tzinfo=UTC) + MINUTE
+    assert parse_when("05:00", now) == datetime(2026, 3, 28, 4, 0, tzinfo=UTC)
 
 
 @pytest.mark.usefixtures("berlin")
@@ -97,9 +96,9 @@ def test_ambiguous_time_is_refused_with_the_choices(text: str, choices: str) -> 
 @pytest.mark.usefixtures("berlin")
 def test_repeated_hour_is_accepted_as_printed_and_before_it_repeats() -> None:
     first, second = (datetime(2026, 10, 25, hour, 30, tzinfo=UTC) for hour in (0, 1))
-    assert parse_when("02:30", first + MINUTE, exact=True) == first
+    assert parse_when("02:30", first + timedelta(minutes=1)) == first
     for when in (first, second):
-        assert parse_when(show_time(when.timestamp()), second, exact=True) == when
+        assert parse_when(show_time(when.timestamp()), second) == when
 
 
 @pytest.mark.parametrize("text", ["", "soon", "10", "ago", "25:00", "10 parsecs ago", "5mm"])
@@ -130,18 +129,24 @@ def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
                 renewals.append((when.timestamp(), put.header.revision))
                 for _ in range(tick % 4):
                     await client.put("/registry/pods/a", "x")
-            for (at, _), (_, following) in pairwise(renewals):
+            for at, revision in renewals[:-1]:
                 for later_s in (0, 9.9):
                     found = await revision_at(client, at + later_s)
-                    assert (found.revision, found.at) == (following - 1, at)
+                    assert (found.revision, found.at) == (revision, at)
             # Check this only on upstream etcd. A Quorate member returns the write times that it recorded, instead of
             # estimates from Lease renewals.
             if kind == "upstream":
-                assert await times_of(client, [renewals[3][1], renewals[3][1] + 2]) == [renewals[3][0]] * 2
+                (at, revision), (next_at, _) = renewals[3:5]
+                assert await times_of(client, [revision, revision + 2]) == [(at, at), (at, next_at)]
+                words = ("history", "/registry/pods/a", "--limit=4")
+                shown = f"{show_time(renewals[38][0])}..{show_time(renewals[39][0])[11:]}"
+                assert shown in (await asyncio.to_thread(etcdctl, member, *words)).stdout.splitlines()[4]
+                step = json.loads((await asyncio.to_thread(etcdctl, member, *words, "-w", "json")).stdout)["history"][3]
+                assert (step["written_between"], "written" in step) == ([renewals[38][0], renewals[39][0]], False)
             await client.compact(renewals[20][1])
             with pytest.raises(UnknownTimeError):
                 await revision_at(client, renewals[10][0])
-            assert (await revision_at(client, renewals[30][0])).revision == renewals[31][1] - 1
+            assert (await revision_at(client, renewals[30][0])).revision == renewals[30][1]
 
     with running(kind) as member:
         asyncio.run(work(member.endpoint))
@@ -165,13 +170,15 @@ def test_stale_kubernetes_lease_is_not_used_to_date_revisions() -> None:
             for age_s in (1000, 990):
                 await renew("kube-node-lease/node", now_s - age_s)
                 written.append((await client.put("a", "")).header.revision)
-            assert await times_of(client, written) == [None, None, None, now_s - 1000, None]
-            assert (await revision_at(client, now_s - 995)).revision == written[3]
+            assert await times_of(client, written) == [None, None, None, (now_s - 1000, now_s - 990), None]
+            assert (await revision_at(client, now_s - 995)).revision == written[3] - 1
             with pytest.raises(UnknownTimeError, match="renewed"):
                 await revision_at(client, now_s - 900)
             await renew("kube-node-lease/node", now_s)
             written.append((await client.put("a", "")).header.revision)
-            assert await times_of(client, written[3:]) == [now_s - 1000, None, now_s]
+            *earlier, last = await times_of(client, written[3:])
+            assert earlier == [(now_s - 1000, now_s - 990), None]
+            assert last.earliest == now_s < last.latest <= time.time()
 
     with running("upstream") as member:
         asyncio.run(work(member.endpoint))
@@ -202,11 +209,12 @@ def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> N
                 written[now_s - age_s] = (await client.put("a", "")).header.revision
             for last in ("node3", "node0"):
                 await renew(last, now_s + 3600 * (last == "node3"))
-                assert await times_of(client, list(written.values())) == list(written)
+                times = await times_of(client, list(written.values()))
+                assert times[:-1] == [(each, each + 10) for each in list(written)[:-1]]
                 assert (await revision_at(client, now_s - 95)).at == now_s - 100
-                # Given the time that `history` shows for a revision, `get --at` must find that same revision.
-                for time_s, revision in written.items():
-                    assert (await revision_at(client, time_s)).revision >= revision
+                for (earliest, latest), revision in zip(times[:-1], written.values(), strict=False):
+                    assert (await revision_at(client, earliest)).revision < revision
+                    assert (await revision_at(client, latest)).revision > revision
 
     with running("upstream") as member:
         asyncio.run(work(member.endpoint))
@@ -230,10 +238,9 @@ def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
         assert etcdctl(member, "get", "a", "--at", "1 hour ago").returncode == 1
         assert etcdctl(member, "get", "a", "--at", "soon").returncode == 128
         assert etcdctl(member, "get", "a", "--at", "1m", "--rev=2").returncode == 128
-        written = [line.split()[1:3] for line in etcdctl(member, "history", "a").stdout.splitlines()[1:]]
-        for (day, clock), value in zip(written, ("new", "old"), strict=True):
-            assert re.fullmatch(r"\d\d:\d\d:\d\d", clock)
-            assert etcdctl(member, "get", "a", f"--at={day} {clock}").stdout == f"a\n{value}\n"
+        day, clock = etcdctl(member, "history", "a").stdout.splitlines()[1].split()[1:3]
+        assert re.fullmatch(r"\d\d:\d\d:\d\d", clock)
+        assert etcdctl(member, "get", "a", f"--at={day} {clock}").stdout == "a\nold\n"  # the start of that second
         assert "--at" not in etcdctl(member, "get", "--help").stdout
 
 
@@ -247,9 +254,9 @@ def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch)
             while True:
                 revision = (await client.put("a", "")).header.revision
                 await asyncio.sleep(0.1)
-                (time_s,) = await times_of(client, [revision - 1])
-                if time_s is not None:
-                    return TimedRevision(revision - 1, time_s, "")
+                (written,) = await times_of(client, [revision - 1])
+                if written is not None:
+                    return TimedRevision(revision - 1, written.latest, "")
 
     async def work(endpoint: str, timed: TimedRevision) -> None:
         async with Client(endpoint) as client:
@@ -284,6 +291,22 @@ def test_plaintext_urls_are_queried_for_times_only_without_credentials(
 
     asyncio.run(work())
     assert {each.args[1] for each in query.await_args_list[1:]} == set(urls[:asked])
+
+
+def test_time_of_an_old_revision_covers_the_records_that_a_member_has_dropped() -> None:
+    start_s, records = int(time.time()) - 200_000, RevisionTimes()
+    for revision in range(1, 200_000):
+        records.note((start_s + revision) * 10**9, revision)
+
+    async def at(time_s: float) -> RevisionAtResponse:
+        revision, noted_ns = records.at(int(time_s * 1e9))
+        return RevisionAtResponse(revision=revision, noted_nanos=noted_ns)
+
+    revisions = range(1000, 199_000, 997)
+    client = AsyncMock(revision_at=at)
+    client.times_of.return_value = TimesOfResponse(unix_nanos=map(records.of, revisions))
+    for revision, (earliest, latest) in zip(revisions, asyncio.run(times_of(client, revisions)), strict=True):
+        assert earliest - 1 <= start_s + revision <= latest < earliest + 300
 
 
 @pytest.mark.process

@@ -14,7 +14,6 @@ _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _PART = re.compile(r"(\d+)\s*(seconds?|minutes?|mins?|hours?|days?|[smhd])(?=\W|\d|$)\s*")
 _CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?(Z?)")
 _UTC = re.compile(r"(?<=\d) *(UTC|GMT|Z)$", re.IGNORECASE)
-_WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # finds a time's precision
 # ISO 8601 reads the dot in 14.05 as a fraction, and the hyphen in 14-05 as a time zone.
 _SEPARATED = re.compile(
     r"(?:(?P<date>\d{4}-?\d\d-?\d\d)\D)?(?P<clock>\d\d?[-.,]\d\d(?:[-.,]\d\d)?|\d\d?:\d\d[.,]\d\d)"
@@ -27,12 +26,11 @@ class AmbiguousTimeError(ValueError):
     """A time has several meanings. The text gives the choices."""
 
 
-def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
+def parse_when(text: str, now: datetime) -> datetime:
     """Parse a time, in the local zone unless the text has one. Raises ValueError or OverflowError.
 
-    A time of day means today, or yesterday if that would be in the future. A time given to the second, as `history`
-    prints it, means the end of that second, and a time given to the minute means the end of that minute. This rounding
-    never moves a time past `now`. With `exact` there is no rounding, so that a restore includes no later change.
+    A time of day means today, or yesterday if that would be in the future. A time given to the minute or
+    the second means its start, so that no later write is included.
     """
     text = _UTC.sub("Z", text.strip())
     if text == "now":
@@ -51,12 +49,7 @@ def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
             found -= timedelta(days=1)
     else:
         found = datetime.fromisoformat(text)
-    found = _only_instant(found, now)
-    written = _WRITTEN.search(text)
-    if exact or written is None or written["fraction"]:
-        return found
-    end = found + timedelta(seconds=1 if written["second"] else 60) - datetime.resolution
-    return max(found, min(end, now))
+    return _only_instant(found, now)
 
 
 def _check_separators(text: str) -> None:
@@ -88,10 +81,10 @@ def _only_instant(when: datetime, now: datetime) -> datetime:
     raise AmbiguousTimeError(f"this local time {why}; write {first.isoformat()} or {others[0].isoformat()}")
 
 
-def parse_time_flag(name: str, text: str, now: datetime, exact: bool = False) -> datetime:
+def parse_time_flag(name: str, text: str, now: datetime) -> datetime:
     """Like `parse_when`, for the value of a flag. Raises ExitError."""
     try:
-        return parse_when(text, now, exact)
+        return parse_when(text, now)
     except AmbiguousTimeError as error:
         raise bad_args(f"invalid --{name} {text!r}: {error}") from None
     except ValueError, OverflowError:

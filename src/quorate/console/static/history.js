@@ -5,6 +5,9 @@ import { bytes, count, dialog, facts, get, h, post, reloadKeys, sentence, toast 
 import { go, link, session } from "./main.js";
 import { choice, when } from "./review.js";
 
+const written = (earliest, latest) =>
+	earliest === latest ? when(earliest) : `between ${when(earliest)} and ${when(Math.ceil(latest))}`;
+
 // `secrets` is the note that offers to show them. `now` is the mod revision on the screen, or 0 for an absent key.
 export async function history(key, now, reveal, secrets, signal) {
 	const list = h("ol.history");
@@ -30,7 +33,7 @@ export async function history(key, now, reveal, secrets, signal) {
 			"li",
 			facts(
 				h("b", step.kind),
-				step.at && when(step.at),
+				step.at && written(...step.at),
 				`revision ${count(step.mod)}`,
 				step.size > 0 && bytes(step.size),
 				exists && h("a", { href: link("keys", { key, at: step.rev }) }, "Open"),

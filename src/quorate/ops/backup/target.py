@@ -1,7 +1,7 @@
 """Turns what the operator asks for (a revision, a time, a deleted key) into a point in one history."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
@@ -27,7 +27,6 @@ class Target:
     time_us: int | None = None
     before_delete: bytes | None = None
     history: str = ""  # its name or number, and /WRITER for one lineage of a mixed history; empty: choose one
-    end_us: int = 0  # the end of the minute or second that `time_us` starts; it only causes a warning
 
 
 @dataclass(frozen=True)
@@ -51,8 +50,6 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
     doubts = [] if target.history or history.finding else succession.doubts(histories, whole)
     if target.time_us is not None:
         point = _point_at(archive, history, target.time_us)
-        later = later_writes(point.revision, _revision_by(archive, point, target.end_us))
-        point = replace(point, warnings=[*point.warnings, *later])
         if len(histories) > 1 and not target.history:
             note = f"the archive has several histories, and this is the state of {history.name}"
             point = Point(history, point.revision, point.limit_us, [*point.warnings, note])
@@ -70,26 +67,6 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
     if history.finding:
         point = replace(point, warnings=[*point.warnings, f"{history.mixture}; using only {history.label}"])
     return replace(point, warnings=[*point.warnings, *history.warnings, *_disagreements(histories, history)])
-
-
-def later_writes(revision: int, end_revision: int) -> list[str]:
-    """Return a warning if the revisions at a target's `time_us` and `end_us` differ."""
-    if end_revision <= revision:
-        return []
-    return [
-        f"--to means the start of the given minute or second (revision {revision}), but `etcdctl get --at` means its "
-        f"end, and the cluster had writes in between. To include them, replace --to with --revision={end_revision}"
-    ]
-
-
-def _revision_by(archive: Archive, point: Point, end_us: int) -> int:
-    """Return the last restorable revision from a point until a time, which may be in a gap or after the last upload."""
-    if end_us <= point.limit_us:
-        return point.revision
-    with suppress(ArchiveError):
-        return _point_at(archive, point.history, end_us).revision
-    ended = [each.last for each in point.history.windows() if point.limit_us <= each.end_us <= end_us]
-    return max(ended, default=point.revision)
 
 
 def _newest_part(history: ArchiveHistory) -> ArchiveHistory:

@@ -1,8 +1,9 @@
 """Convert between revisions and wall-clock times. etcd stores no timestamps, so there are two other sources:
 
-- Quorate members record their revision once per second while they run.
+- Quorate members record their revision once per second while they run, and later thin out old records.
 - Kubernetes renews Lease objects every few seconds, with the time in the value. Reading such a key at a revision gives
-  the clock of the renewing machine. That clock stops while the lease is not renewed.
+  the clock of the renewing machine. That clock stops while the lease is not renewed. A write between two
+  renewals may have happened at any time between them.
 
 If neither source exists, or the history does not reach back far enough, the time is unknown.
 """
@@ -10,8 +11,9 @@ If neither source exists, or the history does not reach back far enough, the tim
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
+from typing import NamedTuple
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
@@ -25,6 +27,8 @@ from quorate.proto.kv_pb2 import KeyValue
 _LEASES = (b"/registry/leases/", b"/kubernetes.io/leases/")  # of Kubernetes and of OpenShift
 _CANDIDATES = 50  # how many of the most recently written leases to consider
 _NOT_NOTED = "the cluster did not exist yet, or no Quorate member has been running since then"
+_RECORD_GAP_S = 2.0  # a member's records that are further apart have an idle period between them, or were thinned out
+_THINNED_SHARE = 1 / 256  # of their age; thinning leaves no longer gap between records (see `revision_times`)
 RENEWAL_S = 40.0
 """A Kubernetes lease that is in use is renewed within this time."""
 
@@ -42,12 +46,15 @@ class TimedRevision:
     by: str  # the source: a member, or the key of a Kubernetes lease
 
 
-async def revision_at(client: Client, time_s: float, *, never_later: bool = False) -> TimedRevision:
-    """Return the last revision written by a Unix time. Raises UnknownTimeError or EtcdError.
+class WriteTime(NamedTuple):
+    """The Unix times between which a revision was written. They are equal if the time was recorded."""
 
-    A Kubernetes lease cannot tell which writes between two renewals came before the time. They are all included, or
-    with `never_later` none of them.
-    """
+    earliest: float
+    latest: float
+
+
+async def revision_at(client: Client, time_s: float) -> TimedRevision:
+    """Return the last revision known to have been written by a Unix time. Raises UnknownTimeError or EtcdError."""
     noted = await _noted_revision(client, time_s)
     if noted is not None and noted.revision:
         return TimedRevision(noted.revision, noted.noted_nanos / 1e9, "a member")
@@ -55,24 +62,37 @@ async def revision_at(client: Client, time_s: float, *, never_later: bool = Fals
     if clock is None:
         why = "etcd stores no timestamps" if noted is None else _NOT_NOTED
         raise UnknownTimeError(f"no revision is recorded for that time, because {why}; use --rev instead")
-    return await clock.revision_at(time_s, never_later)
+    return await clock.revision_at(time_s)
 
 
-async def times_of(client: Client, revisions: Sequence[int]) -> list[float | None]:
-    """Return the Unix time at which each revision was written, or None where it is unknown."""
-    times: list[float | None] = []
+async def times_of(client: Client, revisions: Sequence[int]) -> list[WriteTime | None]:
+    """Return when each revision was written, or None where that is unknown."""
+    times: list[WriteTime | None] = []
     for start in range(0, len(revisions), TIMES_OF_MAX):
         times += await _noted_times(client, revisions[start : start + TIMES_OF_MAX])
+    recorded = {written.latest: revision for revision, written in zip(revisions, times, strict=True) if written}
+    starts = {time_s: await _start_of_record(client, revision, time_s) for time_s, revision in recorded.items()}
+    times = [each and WriteTime(starts[each.latest], each.latest) for each in times]
     missing = [place for place, each in enumerate(times) if each is None]
     clock = await _Clock.find(client) if missing else None
     if clock is not None:
         results = await asyncio.gather(*[clock.time_of(revisions[place]) for place in missing])
-        for place, time_s in zip(missing, results, strict=True):
-            times[place] = time_s
+        for place, written in zip(missing, results, strict=True):
+            times[place] = written
     return times
 
 
-async def _noted_times(client: Client, revisions: Sequence[int]) -> list[float | None]:
+async def _start_of_record(client: Client, revision: int, time_s: float) -> float:
+    """Return the time of a member's record, or of the one before it if records in between may have been dropped."""
+    longest_s = (time.time() - time_s) * _THINNED_SHARE
+    before = await _noted_revision(client, time_s - 0.001) if longest_s > _RECORD_GAP_S else None
+    if before is None or not 0 < before.revision < revision:
+        return time_s
+    before_s = before.noted_nanos / 1e9
+    return before_s if _RECORD_GAP_S < time_s - before_s <= longest_s else time_s
+
+
+async def _noted_times(client: Client, revisions: Sequence[int]) -> list[WriteTime | None]:
     """Query the connected member, then the others, which may have been running while it was down."""
     try:
         own = await client.times_of(revisions)
@@ -85,7 +105,7 @@ async def _noted_times(client: Client, revisions: Sequence[int]) -> list[float |
             times = [min(filter(None, each), default=0) for each in zip(times, *results, strict=True)]
     except EtcdError:
         return [None] * len(revisions)
-    return [each / 1e9 if each else None for each in times]
+    return [WriteTime(each / 1e9, each / 1e9) if each else None for each in times]
 
 
 async def _ask_others[Answer: (RevisionAtResponse, TimesOfResponse)](
@@ -164,12 +184,15 @@ class _Clock:
         ]
         return used or [gauge]
 
-    async def time_of(self, revision: int) -> float | None:
-        """Return when a revision was written, or None if the next renewal came too late to bound the time."""
+    async def time_of(self, revision: int) -> WriteTime | None:
+        """Return the times of the renewals around a revision, or None if they are too far apart."""
         last = await self._last_renewal(revision)
         if last is None:
             return None
-        low, high = revision, self._revision  # No other renewal exists up to `low`; any after `high` is too late.
+        if last.revision == revision:
+            return WriteTime(last.at, last.at)
+        low, high = revision, self._revision  # no other renewal exists up to `low`
+        next_s = time.time()  # of the first renewal after `high`
         share = 0.5 * RENEWAL_S / max(self._time_s - last.at, RENEWAL_S)  # of the revisions written since
         while low < high:
             middle = low + max(1, int((high - low) * share))
@@ -179,12 +202,9 @@ class _Clock:
                 return None
             if tick.revision == last.revision:
                 low = middle
-            elif tick.at - last.at <= RENEWAL_S:
-                return last.at
             else:
-                high = tick.revision - 1
-        is_present = high == self._revision
-        return last.at if is_present and time.time() - last.at <= RENEWAL_S else None
+                high, next_s = tick.revision - 1, tick.at
+        return WriteTime(last.at, next_s) if 0 <= next_s - last.at <= RENEWAL_S else None
 
     async def _last_renewal(self, revision: int) -> TimedRevision | None:
         """Return the last renewal at or before a revision, or None if there is none or it is compacted."""
@@ -197,17 +217,16 @@ class _Clock:
             return None
         return TimedRevision(pair.mod_revision, time_s, self._pair.key.decode())
 
-    async def revision_at(self, time_s: float, never_later: bool) -> TimedRevision:
-        """Return the last revision that `time_of` dates at or before a time. That date is the time of a renewal."""
+    async def revision_at(self, time_s: float) -> TimedRevision:
+        """Return the last renewal at or before a time. Any write after that renewal may be later than the time."""
         # The renewal is at or before `high`; up to `low`, all are early enough or unknown.
         low, high = 0, self._revision
         found: TimedRevision | None = None
-        next_s = time.time()  # time of the first renewal after `high`
         while low < high:
             middle = (low + high + 1) // 2
             tick = await self._last_renewal(middle)
             if tick is not None and tick.at > time_s:
-                high, next_s = tick.revision - 1, tick.at
+                high = tick.revision - 1
             else:
                 low, found = middle, tick or found
         if found is None:
@@ -218,7 +237,7 @@ class _Clock:
             raise UnknownTimeError(
                 "no member recorded a revision and no Kubernetes lease was renewed at that time; use --rev instead"
             )
-        return replace(found, revision=low) if next_s - found.at <= RENEWAL_S and not never_later else found
+        return found
 
 
 def _renewed(pair: KeyValue) -> float | None:

@@ -101,7 +101,7 @@ class Session:
 
     async def revision_before(self, node: Node, age_s: float) -> int:
         """Return the last revision that is at least this old. Raises UnknownTimeError or EtcdError."""
-        return (await revision_at(self.client(node.endpoint), time.time() - age_s, never_later=True)).revision
+        return (await revision_at(self.client(node.endpoint), time.time() - age_s)).revision
 
     async def peer_port_is_open(self, node: Node) -> bool:
         """Return whether one of a member's peer URLs accepts connections from this machine."""

@@ -77,9 +77,8 @@ def target_of(context: Context) -> Target:
         return Target(before_delete=encode(context.text("before-delete")), history=history)
     if not given:
         return Target(history=history)
-    now = datetime.now().astimezone()
-    start_us, end_us = (from_datetime(parse_time_flag("to", context.text("to"), now, exact)) for exact in (True, False))
-    return Target(time_us=start_us, history=history, end_us=end_us)
+    when = parse_time_flag("to", context.text("to"), datetime.now().astimezone())
+    return Target(time_us=from_datetime(when), history=history)
 
 
 def source_of(context: Context) -> str:

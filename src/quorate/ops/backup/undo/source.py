@@ -20,7 +20,7 @@ from quorate.ops.backup.objects import SECOND_US, show_time
 from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.target import Point, Target, choose_history, later_writes, locate
+from quorate.ops.backup.target import Point, Target, choose_history, locate
 from quorate.ops.backup.undo.scope import Scan, Scope
 from quorate.ops.backup.undo.snapshot_file import SnapshotFile
 from quorate.ops.backup.undo.sorter import Sorter
@@ -128,17 +128,13 @@ class Source:
 
     async def _ask_time(self, time_us: int) -> None:
         try:
-            found = await revision_at(self._client, time_us / SECOND_US, never_later=True)
+            found = await revision_at(self._client, time_us / SECOND_US)
         except UnknownTimeError as error:
             raise UndoError(
                 f"cannot find the revision at {show_time(time_us)}: {str(error).partition(';')[0]}. Give a backup "
                 "archive with --from URL, or use --revision (`quorate history --prefix` lists the revisions)"
             ) from None
         self.origin.revision, self.origin.time_us = found.revision, int(found.at * SECOND_US)
-        if self._target.end_us > time_us:
-            with suppress(UnknownTimeError):
-                end = await revision_at(self._client, self._target.end_us / SECOND_US)
-                self.origin.warnings += later_writes(found.revision, end.revision)
 
     async def _find_deletion(self, key: bytes) -> Point | None:
         """Set the revision before a key's last deletion. Return its point if it was found in the archive."""
