@@ -14,7 +14,7 @@ from quorate.ops.backup.undo import sorter
 from tests.e2e.backup.exports import revert
 from tests.e2e.backup.harness import fails, member_flags, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
-from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running
+from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running, upstream_binary
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
@@ -123,6 +123,80 @@ def test_database_is_read_only_while_its_member_is_stopped() -> None:
             done = quorate(*command)
             assert (f"key: {value}\n" in done.stdout, "has no checksum" in done.stderr) == (True, True)
             member.start()
+
+
+def reborn(member: Member, snapshot: Path | None = None) -> BlockingClient:
+    """Replace the cluster by one with the same IDs: an empty one, or a snapshot's with a bumped revision."""
+    member.stop()
+    shutil.rmtree(member.data_dir)
+    if snapshot:
+        flags = ["--bump-revision=1000000", "--mark-compacted", *member_flags(member)]
+        assert not run(upstream_binary("etcdutl"), "snapshot", "restore", str(snapshot), *flags).returncode
+    return BlockingClient(member.start().endpoint, timeout_s=30)
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_snapshot_of_another_cluster_with_the_same_members_is_refused(tmp_path: Path, compacts: bool) -> None:
+    with running("quorate") as member:
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            revision = fill(client, ["/same", "/app/db", "/app/debug", "/new/a"], "staging", batch=1)
+            if compacts:
+                client.compact(revision)
+        file = save(member, tmp_path / "staging.db")
+        with reborn(member) as client:
+            client.put("/same", "staging")
+            revision = fill(client, ["/app/db", "/users/1", "/users/2", "/new/b"], "production", batch=1)
+            if compacts:
+                client.compact(revision)
+            before = content(client)
+            for prefix in ("/app/", "/users/", "/new/"):
+                assert "is another cluster's" in fails(*undo(member, f"--prefix={prefix}", f"--from={file}", "--yes"))
+            assert content(client) == before
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_snapshots_from_before_a_restore_with_a_bumped_revision_need_no_flag(tmp_path: Path, compacts: bool) -> None:
+    with running("quorate") as member:
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            fill(client, ["/app/same", "/app/changed", "/app/deleted", "/app/recreated", "/app/both"], batch=1)
+            states = {save(member, tmp_path / "older.db"): content(client)}
+            client.delete("/app/deleted")
+            client.delete("/app/recreated")
+            revision = fill(client, ["/app/changed", "/app/recreated", "/app/created", "/app/both"], "lost")
+            if compacts:
+                client.compact(revision)
+            states[save(member, tmp_path / "newer.db")] = content(client)
+        with reborn(member, tmp_path / "older.db") as client:
+            client.put("/app/both", "after the restore")
+            for file, state in reversed(states.items()):
+                succeeds(*undo(member, "/app/changed", f"--from={file}", "--dry-run"))
+                succeeds(*undo(member, "--prefix=/app/", f"--from={file}", "--yes"))
+                assert content(client) == state
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_database_is_refused_if_it_lacks_writes_of_its_wal_or_has_a_changed_byte(kind: str, tmp_path: Path) -> None:
+    with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        revision = fill(client, ["/app/1", "/app/2", "/other/1"], "VALUE")
+        member.stop()
+        shutil.copytree(member.data_dir, tmp_path / "clean")
+        member.start()
+        fill(client, ["/app/3"])
+        client.delete("/gone/", prefix=True)
+        member.stop()
+        # As after a kill before the database's commit.
+        shutil.copytree(member.data_dir, tmp_path / "killed")
+        clean, killed = (tmp_path / name / "member/snap/db" for name in ("clean", "killed"))
+        shutil.copy(clean, killed)
+        member.start()
+        client.compact(client.delete("/app/1").header.revision)
+        for words in (["export", "--prefix=/gone/"], undo(member, "--prefix=/app/", "--yes")):
+            assert f"add --revision={revision}" in fails(*words, f"--from={killed}")
+        succeeds(*undo(member, "--prefix=/other/", f"--from={killed}", "--yes"))
+        succeeds(*undo(member, "--prefix=/app/", f"--from={killed}", f"--revision={revision}", "--dry-run"))
+        succeeds(*undo(member, "--prefix=/app/", f"--from={clean}", "--dry-run"))
+        clean.write_bytes(clean.read_bytes().replace(b"VALUE", b"VALVE"))
+        assert "its key '/app/2' contradicts" in fails(*undo(member, "--prefix=/app/", f"--from={clean}", "--yes"))
 
 
 def replaced(data: bytes, at: int, new: bytes) -> bytes:

@@ -115,12 +115,13 @@ def test_damaged_value_is_found_by_comparison_and_repaired_by_a_restore(lab: Lab
 def test_undo_brings_back_keys_from_the_cluster_and_from_an_encrypted_archive(lab: Lab) -> None:
     live = "Undo a mistake: bring back deleted or changed keys", "recover/undo.md"
     archived = "Undo from a backup", "recover/undo.md"
-    history, by_revision, by_key = commands(*live)
+    history, by_revision = commands(*live)
+    (by_key,) = commands("Bring back deleted keys", "recover/undo.md")
     mistake = "etcdctl del --prefix /config/; etcdctl put /config/new 3"
 
-    def undo(script: str) -> str:
+    def undo(script: str, *kept: str) -> str:
         output = lab.run(script.replace("--revision 4", f"--revision {good}").replace("undo", "undo --yes"))
-        assert lab.run("etcdctl get --prefix /config/").split() == ["/config/cache", "1", "/config/db", "2"]
+        assert lab.run("etcdctl get --prefix /config/").split() == ["/config/cache", "1", "/config/db", "2", *kept]
         return output
 
     with backup_agent(lab, *commands("Run a separate agent", "operate/backup.md")):
@@ -131,7 +132,7 @@ def test_undo_brings_back_keys_from_the_cluster_and_from_an_encrypted_archive(la
     wait_for_sample(lab, history, *live)
     assert_sample(undo(by_revision), *live, 1)
     lab.run(mistake)
-    undo(by_key)
+    undo(by_key, "/config/new", "3")
     lab.run(f"{mistake}; etcdctl compact {good + 2}")
     from_archive = "".join(commands(*archived))
     assert_sample(undo(f"ARCHIVE=archive\n{from_archive}"), *archived)

@@ -10,7 +10,9 @@ the watch covers all keys instead, and so ends with an event at the current revi
 import asyncio
 import re
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, DeadlineError, PermissionDeniedError
@@ -51,7 +53,6 @@ async def changes_under(client: Client, prefix: bytes, *, limit: int = REVISIONS
     before it is gone.
     """
     probe = prefix or b"\0"
-    watched = prefix if await _has_reliable_progress(client) else b""
     while True:
         current = (await client.range(probe, count_only=True)).header.revision
         before = min(max(since - 1 if since else current - SEARCHED_REVISIONS, 1), current)
@@ -60,15 +61,23 @@ async def changes_under(client: Client, prefix: bytes, *, limit: int = REVISIONS
         if oldest == current:
             return found
         try:
-            async with client.watch(watched, prefix=True, start_revision=found.first) as watcher:
-                reached = 0
-                while reached < current:
-                    batch = await _next(watcher, ask_progress=bool(watched))
-                    _count(found, batch.events, prefix, limit)
-                    reached = batch.events[-1].kv.mod_revision if batch.events else batch.revision
+            await read_events(client, prefix, found.first, current, partial(_count, found, prefix, limit))
         except CompactedError:
             continue
         return found
+
+
+async def read_events(
+    client: Client, prefix: bytes, first: int, last: int, take: Callable[[list[Event]], None]
+) -> None:
+    """Pass on the events under a prefix from the revision `first` to `last`, and perhaps others. Raises EtcdError."""
+    watched = prefix if await _has_reliable_progress(client) else b""
+    async with client.watch(watched, prefix=True, start_revision=first) as watcher:
+        reached = 0
+        while reached < last:
+            batch = await _next(watcher, ask_progress=bool(watched))
+            take(batch.events)
+            reached = batch.events[-1].kv.mod_revision if batch.events else batch.revision
 
 
 async def _has_reliable_progress(client: Client) -> bool:
@@ -93,7 +102,7 @@ async def _next(watcher: Watcher, ask_progress: bool) -> WatchBatch:
     raise DeadlineError(f"the watch received nothing for {SILENCE_S:.0f} s; try a later revision with --since", False)
 
 
-def _count(found: Changes, events: list[Event], prefix: bytes, limit: int) -> None:
+def _count(found: Changes, prefix: bytes, limit: int, events: list[Event]) -> None:
     changes = found.changes
     for event in events:
         pair = event.kv

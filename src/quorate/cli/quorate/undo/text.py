@@ -6,6 +6,7 @@ from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.plan_text import Report, groups_json, listed
 from quorate.ops.backup.objects import show_time
+from quorate.ops.backup.undo.deleted import DeletedKeysPlan
 from quorate.ops.backup.undo.imports import ImportUndoPlan
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.source import Origin, show_members
@@ -34,6 +35,10 @@ def undo_report(plan: Plan, origin: Origin) -> Report:
         groups["not_imported"] = plan.not_imported
         if count := plan.not_imported.count:
             shortfall = f"the revert left out {plural(count, 'key')}. If the file has changed, {CHANGED_FILE_ADVICE}"
+    if isinstance(plan, DeletedKeysPlan):
+        groups |= {"changed_since": plan.changed_since, "created_since": plan.created_since}
+        if plan.scope.keys and plan.changed_since.count:
+            shortfall = "the key exists with another value, so it was not brought back"
     fields: dict[str, object] = {
         "revision": origin.revision,
         "source": origin.kind,
@@ -43,7 +48,7 @@ def undo_report(plan: Plan, origin: Origin) -> Report:
     if file := origin.file:
         members = [{"id": f"{member:x}", "name": name} for member, name in file.members.items()]
         fields["snapshot"] = {"revision": file.revision, "members": members}
-    lines = [*_heading(plan, origin), *_key_lines(plan), *_ending(plan, shortfall)]
+    lines = [*_heading(plan, origin), *_key_lines(plan), *_later_writes(plan, origin), *_ending(plan, shortfall)]
     warnings = [*origin.warnings, *[_LEASE_WARNING] * bool(plan.lease_alive.count)]
     summary = "Recreated {}, reset {} and deleted {}."
     return Report(lines, fields, warnings, {each: each for each in _ACTIONS}, summary, shortfall)
@@ -58,6 +63,8 @@ def _heading(plan: Plan, origin: Origin) -> list[str]:
         parts = [f"the imported and deleted keys under {show_key(scope.prefixes[0])}"]
     when = f" ({show_time(origin.time_us)})" if origin.time_us else ""
     start = f"Plan: return {', '.join(parts)} to revision {origin.revision}{when}, from"
+    if isinstance(plan, DeletedKeysPlan) and not scope.keys:
+        start = f"Plan: bring back deleted keys of {', '.join(parts)}, as of revision {origin.revision}{when}, from"
     if file := origin.file:
         about = f"The snapshot has revision {file.revision}, and these members: {show_members(file)}."
         return [f"{start} the snapshot {clean(file.path)}.", clean(about)]
@@ -65,7 +72,8 @@ def _heading(plan: Plan, origin: Origin) -> list[str]:
 
 
 def _key_lines(plan: Plan) -> list[str]:
-    lines = [line for action, title in _ACTIONS.items() if plan.count for line in listed(title, plan.actions[action])]
+    actions = [RECREATE] if isinstance(plan, DeletedKeysPlan) else list(_ACTIONS)
+    lines = [line for action in actions if plan.count for line in listed(_ACTIONS[action], plan.actions[action])]
     ended = "Leave out {} whose lease has ended (--lease-ttl puts such keys back)"
     if plan.lease_ttl_s:
         ended = f"Give a new lease of {plan.lease_ttl_s}s to {{}} whose lease has ended"
@@ -83,12 +91,23 @@ def _key_lines(plan: Plan) -> list[str]:
     return lines + [line for title, keys in groups if keys.count for line in listed(title, keys)]
 
 
+def _later_writes(plan: Plan, origin: Origin) -> list[str]:
+    if not isinstance(plan, DeletedKeysPlan):
+        return []
+    groups = {
+        "Leave out {} changed or created again since": plan.changed_since,
+        "Leave out {} created since": plan.created_since,
+    }
+    lines = [line for title, keys in groups.items() if keys.count for line in listed(title, keys)]
+    return lines and [*lines, f"To undo these writes too, replace --before-delete with --revision={origin.revision}."]
+
+
 def _ending(plan: Plan, shortfall: str) -> list[str]:
     if plan.count:
         return [f"Keep {plural(plan.unchanged, 'key')} unchanged."]
-    if shortfall:
+    if shortfall and isinstance(plan, ImportUndoPlan):
         return ["Nothing was reverted. Check that the file has not changed since the import."]
-    if plan.unchanged or plan.lease_ended.count or plan.lease_taken.count or isinstance(plan, ImportUndoPlan):
+    if plan.has_keys or isinstance(plan, ImportUndoPlan):
         return [f"Nothing to do: {plural(plan.unchanged, 'key')} unchanged."]
     if plan.scope.keys:
         return ["Nothing to do: the key did not exist then, and does not now.", "For a prefix, use --prefix."]

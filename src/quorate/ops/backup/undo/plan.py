@@ -49,6 +49,7 @@ class Plan:
         self.lease_taken = Keys()  # in `actions` only with `includes_leased`
         self.made_permanent = Keys()  # they have a lease now, and had none
         self.takes_keys = False  # a step has `takes_key`
+        self.has_keys = False  # a selected key existed then, or exists now
         self.unchanged = 0
         self.size = 0
         self._steps: Sorter[tuple[int, int, tuple[bytes, str, int, bytes, int, bool, bool]]] = Sorter(scratch)
@@ -81,7 +82,9 @@ class Plan:
         self.cluster_id, self.revision = header.cluster_id, header.revision
         olds = iter(earlier)
         old = next(olds, None)
+        self.has_keys = old is not None
         async for page in Scan(client, self.scope, self.revision, follow=True).pages("Comparing", progress):
+            self.has_keys |= bool(page)
             for pair in page:
                 key = pair.key
                 while old is not None and old[0] < key:

@@ -12,6 +12,8 @@ from quorate.ops.backup.database import Batch, Database, key_values, meta_at, wi
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo.scope import Scope
+from quorate.ops.backup.undo.wal_ahead import unapplied_writes
 from quorate.ops.offline.files import reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import check_digest
@@ -22,26 +24,43 @@ from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
 class SnapshotFile:
     """A file that has passed the checks of `open_snapshot_file`."""
 
-    def __init__(self, path: str, database: Database, has_checksum: bool, progress: Progress) -> None:
+    def __init__(self, disk: Disk, path: str, database: Database, has_checksum: bool, progress: Progress) -> None:
         self.path = path
         self.revision = database.revision
+        self.oldest_revision = max(database.compact_revision, 1)
         self.members = _members_of(path, database)
+        self.has_checksum = has_checksum
         self.warnings = [] if has_checksum else [_no_checksum(path)]
         self.progress = progress
+        self._disk = disk
         self._database = database
 
     def key_values(self, revision: int, scratch: Scratch) -> Iterator[bytes]:
         """Iterate over the encoded mvccpb.KeyValue of each key that exists at a revision. Raises ArchiveError."""
-        oldest = max(self._database.compact_revision, 1)
-        if not oldest <= revision <= self.revision:
+        return key_values(self._records, self.check_revision(revision), scratch)
+
+    def check_revision(self, revision: int) -> int:
+        """Return a revision. Raises ArchiveError if the file lacks it."""
+        if not self.oldest_revision <= revision <= self.revision:
             raise ArchiveError(
-                f"{self.path} lacks revision {revision}: it has the revisions from {oldest} to {self.revision}"
+                f"{self.path} lacks revision {revision}: it has the revisions from {self.oldest_revision} to "
+                f"{self.revision}"
             )
-        return key_values(self._records, revision, scratch)
+        return revision
+
+    def check_wal(self, scope: Scope) -> None:
+        """Raise ArchiveError if the file is a member's database, and lacks writes in a scope. Raises OSError."""
+        applied = schema.decode_u64(self._database.pairs(schema.META).get(schema.CONSISTENT_INDEX))
+        if count := unapplied_writes(self._disk, self.path, applied, scope):
+            raise ArchiveError(
+                f"{self.path} lacks the last writes to the selected keys, which are only in the member's WAL (up to "
+                f"{count}). Use a snapshot, or stop the member cleanly after it has started again. To accept the "
+                f"state before those writes, add --revision={self.revision}"
+            )
 
     def check_records(self) -> None:
         """Raise CorruptError if a record is malformed, misplaced or missing."""
-        check = RecordCheck(max(self._database.compact_revision, 1), tracks_keys=False)
+        check = RecordCheck(self.oldest_revision, tracks_keys=False)
         for keys, values in self._records("Checking"):
             check.add(keys, values)
             if problems := check.malformed or check.problems:
@@ -63,7 +82,7 @@ def open_snapshot_file(disk: Disk, path: str, progress: Progress) -> Iterator[Sn
             database = stack.enter_context(closing(Database(file, path, db.meta)))
             if schema.KEY not in database.bucket_names:
                 raise ArchiveError(f"{path} is a bbolt database, but not one of etcd")
-            snapshot = SnapshotFile(path, database, has_checksum, progress)
+            snapshot = SnapshotFile(disk, path, database, has_checksum, progress)
             snapshot.check_records()
         except BlockingIOError:
             raise ArchiveError(
@@ -111,6 +130,6 @@ def _members_of(path: str, database: Database) -> dict[int, str]:
 
 def _no_checksum(path: str) -> str:
     return (
-        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it is the database of a "
-        "member that was killed, it may also lack the last writes"
+        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it was copied without "
+        "its WAL from a member that was killed, it may also lack the last writes"
     )

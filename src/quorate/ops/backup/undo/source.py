@@ -45,6 +45,7 @@ class Origin:
     revision: int = 0
     time_us: int = 0  # when that revision was seen; 0 if unknown
     history: str = ""  # the archive's history; empty if the keys were read from the cluster or a file
+    point: Point | None = None  # in that history
     file: SnapshotFile | None = None
     foreign: bool = False  # the history is not known to be this cluster's, so its revisions mean nothing here
     near_keys: int = 0  # the archive's or file's other keys that begin with the scope's only key
@@ -196,32 +197,21 @@ class Source:
         with state_at(archive, point) as state:
             self.origin.near_keys = _select(state.key_values(), self._scope, keys)
             self.origin.history, self.origin.time_us = point.history.label, state.time_us
+            self.origin.point = point
             self.origin.warnings += map(str, state.damaged.values())
         return keys
 
 
 def read_file(file: SnapshotFile, scope: Scope, revision: int, scratch: Scratch) -> tuple[Sorter[OldKey], Origin]:
-    """Return the keys at a revision, or with 0 at the file's newest. Raises ArchiveError."""
+    """Return the keys at a revision, or with 0 at the file's newest. Raises ArchiveError and OSError."""
+    if not revision:
+        file.check_wal(scope)
     origin, keys = Origin(revision or file.revision, file=file, warnings=[*file.warnings]), Sorter[OldKey](scratch)
     try:
         origin.near_keys = _select(file.key_values(origin.revision, scratch), scope, keys)
     except OSError as error:
         raise scratch.failure(error) from None
     return keys, origin
-
-
-async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile) -> str:
-    """Return why a file does not seem to be an earlier state of the cluster, or "". Raises EtcdError."""
-    header = (await client.range(scope.probe, count_only=True)).header
-    # Clusters with the same peer URLs have the same IDs, so the names count too. A proxy lists no member with an ID.
-    listed = {(each.ID, each.name) for each in await client.members() if each.ID}
-    if not listed and header.member_id not in file.members:
-        return f"the endpoint is a proxy, and {file.path} lacks the member behind it, {header.member_id:x}"
-    if listed and listed.isdisjoint(file.members.items()):
-        return f"the cluster has none of the members of {file.path}, by name and ID: {show_members(file)}"
-    if header.revision < file.revision:
-        return f"the cluster is at revision {header.revision}, but {file.path} is already at revision {file.revision}"
-    return ""
 
 
 def show_members(file: SnapshotFile) -> str:

@@ -1,0 +1,101 @@
+"""`quorate undo --before-delete` brings deleted keys back, and keeps later writes."""
+
+import json
+from collections.abc import Iterator
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.e2e.backup.harness import backing_up, fails, quorate, succeeds
+from tests.e2e.backup.keys import content, fill
+from tests.support.oracle import Member, running
+from tests.support.tiers import BOTH_KINDS
+
+pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
+
+
+@pytest.fixture(scope="module", params=BOTH_KINDS)
+def member(request: pytest.FixtureRequest) -> Iterator[Member]:
+    with running(request.param) as member:
+        yield member
+
+
+@pytest.fixture
+def client(member: Member) -> Iterator[BlockingClient]:
+    with BlockingClient(member.endpoint, timeout_s=30) as client:
+        client.delete(b"\0", from_key=True)
+        yield client
+
+
+def undo(member: Member, *words: object) -> tuple[object, ...]:
+    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", "--yes", *words
+
+
+def values(client: BlockingClient) -> dict[str, str]:
+    return {key.decode(): value.decode() for key, (value, _) in content(client).items()}
+
+
+def test_later_writes_are_listed_and_kept(member: Member, client) -> None:
+    revision = fill(client, ["/p/gone/1", "/p/gone/2", "/p/changed", "/p/same"])
+    client.delete("/p/gone/", prefix=True)
+    fill(client, ["/p/gone/2", "/p/changed", "/p/created"], "new")
+    expected, command = (
+        {**values(client), "/p/gone/1": "old"},
+        undo(member, "--prefix=/p/", "--before-delete=/p/gone/2"),
+    )
+    assert (
+        "Leave out 2 keys changed or created again since:\n  /p/changed\n  /p/gone/2\n"
+        "Leave out 1 key created since:\n  /p/created\n"
+        f"To undo these writes too, replace --before-delete with --revision={revision}.\n"
+    ) in succeeds(*command)
+    plan = json.loads(succeeds(*command, "-w", "json"))["plan"]
+    assert [plan[name]["count"] for name in ("recreate", "changed_since", "created_since")] == [0, 2, 1]
+    assert values(client) == expected
+    assert "needs --revision or --to" in fails(*command, "--include-leased")
+
+
+def test_single_key_that_was_created_again_is_kept_and_the_command_fails(member: Member, client) -> None:
+    revision = fill(client, ["/k"])
+    client.delete("/k")
+    client.put("/k", "new")
+    done = quorate(*undo(member, "--before-delete=/k"))
+    assert (done.returncode, values(client)) == (1, {"/k": "new"})
+    assert f"--revision={revision}" in done.stdout
+
+
+@pytest.mark.parametrize("source", ["cluster", "archive"])
+def test_keys_deleted_one_at_a_time_return_with_their_last_values(member, client, tmp_path: Path, source: str) -> None:
+    fill(client, ["/p/1", "/p/2", "/p/3", "/q/1", "/registry/pods/shop/a"])
+    with backing_up(tmp_path / "archive", member.endpoint) if source == "archive" else nullcontext() as agent:
+        client.delete("/p/1")
+        fill(client, ["/p/2", "/q/1"], "newer")
+        fill(client, ["/p/2"], "newest")
+        fill(client, ["/registry/pods/shop/a"], "terminating")
+        for key in ("/p/2", "/p/3", "/q/1", "/registry/pods/shop/a"):
+            client.delete(key)
+        client.put("/p/3", "default")
+        revision = client.delete("/p/3").header.revision
+        if agent:
+            agent.wait(lambda history: history.head.revision == revision)
+            client.compact(revision)
+    flags = ["--prefix=/p/", "--prefix=/q/", "--namespace=shop", *[f"--from={tmp_path}/archive"] * bool(agent)]
+    assert json.loads(succeeds(*undo(member, *flags, "--before-delete=/p/1", "-w", "json")))["source"] == source
+    assert values(client) == {
+        "/p/1": "old",
+        "/p/2": "newest",
+        "/p/3": "old",
+        "/q/1": "newer",
+        "/registry/pods/shop/a": "old",
+    }
+
+
+def test_namespace_is_not_brought_back_as_terminating(member: Member, client) -> None:
+    fill(client, ["/registry/pods/shop/a", "/registry/pods/shop/b"])
+    client.put("/registry/namespaces/shop", '{"metadata": {}}')
+    client.delete("/registry/pods/shop/a")
+    client.put("/registry/namespaces/shop", '{"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}')
+    client.delete("/registry/", prefix=True)
+    assert "already terminating" in fails(*undo(member, "--namespace=shop", "--before-delete=/registry/pods/shop/b"))
+    assert "Recreated 3 keys" in succeeds(*undo(member, "--namespace=shop", "--before-delete=/registry/pods/shop/a"))
