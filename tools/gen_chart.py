@@ -58,10 +58,12 @@ def cores(table: str) -> int:
 def headline(table: str) -> list[str]:
     cpu, memory = (float(quorate) / float(etcd) for quorate, etcd in (cells(table, row) for row in (CPU, MEMORY)))
     quorate_ms, etcd_ms = cells(table, WRITES)
+    backup_ms, _ = cells(table, "p99 of a write during a backup, ms")
     return textwrap.wrap(
         "At the request rates of Kubernetes' largest supported cluster, with 5,000 nodes and 150,000 pods, Quorate "
         f"with backups needs {cpu:.0%} of the CPU time and {memory:.0%} of the anonymous memory of a tuned etcd 3.7.4 "
-        f"without backups. The p99 of a write is {quorate_ms} ms, and etcd's is {etcd_ms} ms.",
+        f"without backups. The p99 of a write is {quorate_ms} ms, and etcd's is {etcd_ms} ms. While a backup takes its "
+        f"snapshot, it is {backup_ms} ms.",
         TEXT_WIDTH,
     )
 
