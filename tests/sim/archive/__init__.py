@@ -12,6 +12,7 @@ format 1. After each step, the model compares the archive with the true states:
 - A refused cluster stays out, the right one is admitted, and a healthy archive has no finding.
 - No two clusters write one history, except after a cold copy. That split is reported, and both sides are kept.
 - At any address, an empty member restores the current history, or waits.
+- A restore asks after a refused rollback, but not after a refused drill.
 - While the store is another one, the newest write is restorable or a metric says that it is not. A short absence leaves
   no gap, and no restore mixes two clusters.
 - A flipped value stays reported, and the archive's version stays restorable, until it is acknowledged.
@@ -27,7 +28,8 @@ The model has no leases, stored users, deletions, encryption, or broken connecti
 - No clock measures a downtime in which the wall clock went back, so periods that begin in it are not guaranteed. If an
   agent starts with a clock that is behind, but not behind its history's last recorded time, `--to` can return a later
   state without a warning.
-- For 15 minutes after a copy was refused, the original can be taken for it if it moves to the copy's address.
+- For 15 minutes after a copy was refused, the original can be taken for it if it moves to the copy's address. If the
+  copy had the original's address, a restore asks for that long.
 - If a cluster moves from A to B, back, and to B again, its two histories look concurrent for a day.
 - A first snapshot, or one after a gap, covers no earlier time. `--to` needs an agent to have been running at that time.
 - After the retention records are lost, older snapshots may need `--revision` instead of `--to`.

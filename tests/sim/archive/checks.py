@@ -80,12 +80,12 @@ class Check:
         with suppress(ArchiveError):
             return certain_history(self.histories, address).name
 
-    def restore_asks(self):
-        """Return whether `quorate restore` asks about a refused cluster."""
+    def restore_asks(self, about="may have newer data"):
+        """Return whether `quorate restore` asks, by default about a refused cluster."""
         try:
             locate_for_restore(self.world.archive, self.histories, Target())
         except ArchiveError as error:
-            return "may have newer data" in str(error)
+            return about in str(error)
         return False
 
     def expect_no_other_restore(self):

@@ -256,7 +256,7 @@ def drill(world):
     world.wait(MINUTE)
     _stop(world)
     process = process or world.start(copy)
-    assert not Check(world).restore_asks(), "a refused drill blocks a restore"
+    assert world.doubted_us > 0 or not Check(world).restore_asks(), "a refused drill blocks a restore"
     _start(world)
     assert process.writer is None, "a drill has entered the archive"
     world.stop(process)
@@ -325,7 +325,9 @@ def clone(world):
         _start(world)
     world.stop(process)
     world.trouble()
-    world.wait(5 * SECOND if is_distinct else 16 * MINUTE)  # until then, a restore asks
+    if not is_distinct:
+        world.doubted_us = 16 * MINUTE
+    world.wait(5 * SECOND)
 
 
 def drill_after_disaster(world):
@@ -464,8 +466,7 @@ def _intrude(world, cluster, is_rollback=False):
     check = _check(world)
     check.expect_finding("refused|no backup of this cluster", "the cluster is refused")
     assert not is_rollback or check.restored_at(cluster.address) is None, "a member restores an abandoned state"
-    if is_rollback and world.is_certain():
-        assert check.restore_asks(), "a restore returns an abandoned state"
+    assert not is_rollback or check.restore_asks("--history"), "a restore returns an abandoned state"
     _stop(world)
     world.cluster = world.rng.choice([original, cluster])
     _start(world, new_history=world.cluster is cluster)

@@ -47,6 +47,7 @@ class World:
         self.wrong_clocks = []  # when an agent's clock was wrong: a start, an end, and the error
         self.unnoticeable = []  # of these, the clocks that were behind, but went back by less than a downtime
         self.troubled_us = 0  # for how much more of an agent's running time doctor may have findings
+        self.doubted_us = 0  # the same for a restore to ask, because a refused copy looks like the original
 
     def _now_s(self):
         return self.now_us / SECOND
@@ -66,7 +67,7 @@ class World:
 
     def is_certain(self):
         """Return whether the archive must be unambiguous for the owner."""
-        return not self.has_rival or self.troubled_us <= 0
+        return self.doubted_us <= 0 and (not self.has_rival or self.troubled_us <= 0)
 
     def story(self):
         return "\n".join(f"  {json_time(time_us)} {text}" for time_us, text in self.log)
@@ -177,6 +178,7 @@ class World:
         end_us = self.now_us + duration_us
         if self.process and self.process.writer and self.store.changes_left and not self.store.is_full:
             self.troubled_us -= duration_us
+            self.doubted_us -= duration_us
         while self.now_us < end_us:
             due = [t for each in self.ledgers.values() for t in each.snapshot_times(self.terms) if t > self.now_us]
             corrections = [max(each.machine.corrected_us, self.now_us) for each in self.processes]
