@@ -99,3 +99,14 @@ def test_namespace_is_not_brought_back_as_terminating(member: Member, client) ->
     client.delete("/registry/", prefix=True)
     assert "already terminating" in fails(*undo(member, "--namespace=shop", "--before-delete=/registry/pods/shop/b"))
     assert "Recreated 3 keys" in succeeds(*undo(member, "--namespace=shop", "--before-delete=/registry/pods/shop/a"))
+
+
+def test_key_that_was_created_during_the_deletion_is_listed(member: Member, client) -> None:
+    fill(client, ["/p/first", "/p/again"])
+    client.delete("/p/first")
+    client.delete("/p/again")
+    fill(client, ["/p/again", "/p/late"], "new")
+    client.delete("/p/", prefix=True)
+    output = succeeds(*undo(member, "--prefix=/p/", "--before-delete=/p/first"))
+    assert "Leave out 1 key both created and deleted since:\n  /p/late\n" in output
+    assert values(client) == {"/p/first": "old", "/p/again": "old"}

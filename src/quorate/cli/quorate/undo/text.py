@@ -36,7 +36,11 @@ def undo_report(plan: Plan, origin: Origin) -> Report:
         if count := plan.not_imported.count:
             shortfall = f"the revert left out {plural(count, 'key')}. If the file has changed, {CHANGED_FILE_ADVICE}"
     if isinstance(plan, DeletedKeysPlan):
-        groups |= {"changed_since": plan.changed_since, "created_since": plan.created_since}
+        groups |= {
+            "changed_since": plan.changed_since,
+            "created_since": plan.created_since,
+            "gone_again": plan.gone_again,
+        }
         if plan.scope.keys and plan.changed_since.count:
             shortfall = "the key exists with another value, so it was not brought back"
     fields: dict[str, object] = {
@@ -99,7 +103,14 @@ def _later_writes(plan: Plan, origin: Origin) -> list[str]:
         "Leave out {} created since": plan.created_since,
     }
     lines = [line for title, keys in groups.items() if keys.count for line in listed(title, keys)]
-    return lines and [*lines, f"To undo these writes too, replace --before-delete with --revision={origin.revision}."]
+    if lines:
+        lines.append(f"To undo these writes too, replace --before-delete with --revision={origin.revision}.")
+    if (gone := plan.gone_again).count:
+        lines += [
+            *listed("Leave out {} both created and deleted since", gone),
+            "To bring one back, give it to --before-delete.",
+        ]
+    return lines
 
 
 def _ending(plan: Plan, shortfall: str) -> list[str]:

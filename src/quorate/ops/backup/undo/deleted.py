@@ -2,9 +2,11 @@
 
 If keys were deleted one at a time, some may have been changed while the deletion ran. Each returns with the value that
 it had when it was deleted. Kubernetes objects are the exception: their deletion begins with a write that marks them as
-terminating, and with that mark they would be deleted again.
+terminating, and with that mark they would be deleted again. A key that was both created and deleted later is only
+listed, because it may be a finished job or a released lock.
 """
 
+import heapq
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -23,7 +25,7 @@ from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import OldKey, Origin, UndoError
 from quorate.ops.keys.changes import read_events
 from quorate.ops.keys.kubernetes import UnreadableError, read_value
-from quorate.ops.keys.writer import Keys
+from quorate.ops.keys.writer import NAMED_KEYS, Keys
 from quorate.proto.kv_pb2 import Event, KeyValue
 
 NAMESPACE_ADVICE: Final = (
@@ -42,6 +44,7 @@ class DeletedKeysPlan(Plan):
         super().__init__(scope, scratch, lease_ttl_s)
         self.changed_since = Keys()  # they were changed, or deleted and created again
         self.created_since = Keys()
+        self._transient: set[bytes] = set()  # they were created since, and are gone again
         self._puts: Sorter[_Put] = Sorter(scratch)
         self._rest: Iterator[_Put] | None = None
         self._next: _Put | None = None
@@ -51,8 +54,13 @@ class DeletedKeysPlan(Plan):
         super().close()
         self._puts.close()
 
+    @property
+    def gone_again(self) -> Keys:
+        """The keys that were both created and deleted after the origin."""
+        return Keys(len(self._transient), heapq.nsmallest(NAMED_KEYS, self._transient))
+
     async def read_last_values(self, client: Client, origin: Origin, archive: Archive | None) -> None:
-        """Read the later changes of the keys that existed at the origin. Raises EtcdError and ArchiveError."""
+        """Read the puts after the origin. Raises EtcdError and ArchiveError."""
         prefixes = [prefix for prefix in self.scope.prefixes if not prefix.startswith(self.scope.root)]
         if not prefixes:
             return
@@ -97,8 +105,11 @@ class DeletedKeysPlan(Plan):
 
     def _note(self, revision: int, put: _Put, created: int) -> None:
         key, modified, value, _ = put
-        if created <= revision < modified and key in self.scope and not key.startswith(self.scope.root):
-            self._puts.add(put, len(key) + len(value))
+        if revision < modified and key in self.scope and not key.startswith(self.scope.root):
+            if created <= revision:  # a key that was created again may have only a default value
+                self._puts.add(put, len(key) + len(value))
+            else:
+                self._transient.add(key)  # until the comparison finds it on either side
 
     def _as_deleted(self, old: OldKey) -> OldKey:
         """Return a key with its last value. Keys must be passed in ascending order."""
@@ -113,6 +124,7 @@ class DeletedKeysPlan(Plan):
         return key, value, lease, created
 
     async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
+        self._transient.discard(old[0])
         if now is None:
             if self.scope.is_namespace(old[0]) and _is_terminating(old[1]):
                 raise UndoError(
@@ -126,6 +138,7 @@ class DeletedKeysPlan(Plan):
             self.changed_since.add(now.key)
 
     def _delete(self, now: KeyValue) -> None:
+        self._transient.discard(now.key)
         self.created_since.add(now.key)
 
 

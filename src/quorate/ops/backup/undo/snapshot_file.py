@@ -130,6 +130,6 @@ def _members_of(path: str, database: Database) -> dict[int, str]:
 
 def _no_checksum(path: str) -> str:
     return (
-        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it was copied without "
-        "its WAL from a member that was killed, it may also lack the last writes"
+        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If its member was killed, "
+        "and its WAL is not in ../wal, it may also lack the last writes"
     )
