@@ -163,9 +163,13 @@ def _delete(key: bytes) -> pb.RequestOp:
     return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
 
 
+def _renamed(key: bytes, source: Side, target: Side) -> bytes:
+    return target.prefix + key.removeprefix(source.prefix)
+
+
 def _only_in(target: Side, source: Side, revision: int) -> Iterator[bytes]:
     """Yield the destination's keys that the source lacks at a revision, by reading both sides in step."""
-    mirrored = (target.prefix + kv.key.removeprefix(source.prefix) for kv in source.scan(revision, keys_only=True))
+    mirrored = (_renamed(kv.key, source, target) for kv in source.scan(revision, keys_only=True))
     ahead: bytes | None = b""
     for kv in target.scan(0, keys_only=True):
         while ahead is not None and ahead < kv.key:
@@ -224,7 +228,7 @@ class Mirror:
 
     def key(self, key: bytes) -> bytes:
         """Return a key's name at the destination. If it is empty, the key cannot be copied."""
-        renamed = self.target.prefix + key.removeprefix(self.source.prefix)
+        renamed = _renamed(key, self.source, self.target)
         if not renamed:
             _warn(f"skipped the key {quote(key)}, because --no-dest-prefix leaves it with an empty name")
         return renamed
@@ -298,12 +302,13 @@ class Mirror:
         if self.prune is not None or not self.can_read_target():
             return
         extra = set(_only_in(self.target, self.source, 0))
+        self.summary = self.source.summary(self.revision)
+        if extra and self.summary is not None:
+            extra.intersection_update(_only_in(self.target, self.source, self.revision))
+        # An earlier run may have copied keys that were created after that revision. Only the changes show those.
         current = self.source_revision()
         request = pb.WatchCreateRequest(
-            key=self.source.start,
-            range_end=self.source.end,
-            start_revision=self.revision + 1,
-            filters=[pb.WatchCreateRequest.NOPUT],
+            key=self.source.start, range_end=self.source.end, start_revision=self.revision + 1
         )
         with closing(Watch(self.source.session, request)) as watch:
             reached = self.revision
@@ -311,7 +316,7 @@ class Mirror:
                 response = self.source.retried(lambda: watch.take(time.monotonic() + REPLAY_IDLE_S))
                 if response is None or not response.events:
                     break
-                extra -= {self.target.prefix + each.kv.key.removeprefix(self.source.prefix) for each in response.events}
+                extra -= {_renamed(each.kv.key, self.source, self.target) for each in response.events}
                 reached = response.events[-1].kv.mod_revision
         self.keep_or_refuse(KeyNames(sorted(extra)), "Run make-mirror without --rev and with --prune")
 
