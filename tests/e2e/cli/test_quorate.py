@@ -209,6 +209,14 @@ def test_certs_gives_an_application_no_key_of_a_member(
     assert "etcd1, renewed" in stdout_of(run_in_process("certs", "etcd1"))
 
 
+def test_certs_gives_an_application_the_user_of_a_member_only_on_request(run_in_process: RunInProcess) -> None:
+    stdout_of(run_in_process("certs", "etcd1"))
+    assert "'client' is the user of the member etcd1" in run_in_process("certs", "--client-only", "client")[2]
+    stdout_of(run_in_process("certs", "--client-only", "--client-cn=client", "client"))
+    stdout_of(run_in_process("certs", "--client-cn=root", "etcd1"))
+    stdout_of(run_in_process("certs", "--client-only", "root", "client"))
+
+
 def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: RunInProcess) -> None:
     with BlockingClient(url, timeout_s=30) as client:
         client.put("filler", "x" * 100_000)

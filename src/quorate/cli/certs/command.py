@@ -397,6 +397,13 @@ def _client_request(word: str, home: Path, layout: Layout, client_cn: str | None
     if _holds(folder, "server", "peer"):
         raise CertsError(f"{folder} holds a member's certificates: choose another name for the application")
     earlier = _earlier_names(folder, layout)
+    if not (client_cn or earlier.client_cn or word == "root"):  # the name root asks for that user
+        for member in home.iterdir():
+            if _holds(member, "server", "peer") and _earlier_names(member, layout).client_cn == word:
+                raise CertsError(
+                    f"{word!r} is the user of the member {member.name}: choose another name for the application, or "
+                    f"add --client-cn={word} to share that user"
+                )
     return Request(word, folder, {}, client_cn or earlier.client_cn or word, earlier)
 
 
