@@ -95,6 +95,8 @@ TRAPS = [
     *[(text, "joins the lines") for text in ("SECRET\n  x", "\n  a=SECRET\n  b=2", "w" * 80 + "\n\n  SECRET")],
     *[(text, "U+2028") for text in ('"x \u2028 SECRET"', "x # y\u2028c: SECRET", "x\u2028SECRET", "|\n  x\u2028  y")],
     ('"SECRET\x85"', "U+0085"),
+    *[(text, "joins the lines") for text in ("'SECRET\n  x'", '"SECRET\n  x"')],
+    ("|\n    x\n  #!SECRET", "indented less than its block"),
     ("SECRET\u2029", "U+2029"),
     ("1\n\ufeffc: SECRET", "byte order mark"),
     ("! SECRET", "! begins a tag"),
@@ -148,7 +150,7 @@ def test_scalar_is_the_text_that_was_typed() -> None:
     assert read("".join(f"{word}: {word}\n" for word in words)) == {word: word for word in words}
     assert read("a:\nb: &x !!str 1\nc: *x\nd: |\n  last") == {"a": "", "b": "1", "c": "1", "d": "last\n"}
     assert read("{a: 010}") == {"a": "010"}
-    assert read(f'a: "x\n{END_MARKER}\n"\n') == {"a": f"x {END_MARKER} "}
+    assert read(f'a: "x\n\n{END_MARKER}\n\n"\n') == {"a": f"x\n{END_MARKER}\n"}
 
 
 def test_json_map_keeps_its_numbers_and_what_yaml_would_misread() -> None:
@@ -233,3 +235,9 @@ def test_size_limit_holds_after_aliases_are_expanded() -> None:
     text = f"a: &x {'v' * (export.BYTES_MAX // 1000)}\n" + "".join(f"k{number}: *x\n" for number in range(1000))
     with pytest.raises(ExportError, match=r"line 1000: .* aliases expanded, are larger than the limit"):
         read(text)
+
+
+@pytest.mark.parametrize("style", ["'", '"', "|"])
+def test_lines_as_pyyaml_writes_them_are_accepted(style: str) -> None:
+    value = "one\n\n#two\n" + "word " * 40 + "end\n"
+    assert read(yaml.dump({"a": value}, default_style=style) + "#b: 1\n") == read(json.dumps({"a": value}))

@@ -40,6 +40,8 @@ SETTINGS = [
     "app:hidden@hidden@tcp(open:3306)/db",
     "jdbc:oracle:thin:app/hidden@open:1521/db",
     "run --password=hidden --host=open && TOKEN='hidden hidden' open",
+    "run --password hidden --token 'hidden hidden' --password-file open --host open",
+    "STRIPE_KEY=hidden\nPUBLIC_KEY=open\nSORT_KEY=open",
     "Authorization: Bearer hidden\nAccept: open",
     "{'password':'hidden','host':'open'}",
     # JSON

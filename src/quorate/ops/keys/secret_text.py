@@ -14,6 +14,7 @@ Span = tuple[int, int]
 SECRET_WORD: Final = re.compile(
     r"""(?xi) passw(or)?d | passphrase | pwd | secret (?!ar[iy]) | credential | client-key-data
     | (private | api | access | account | encryption | master | signing) .? key
+    | (?-i: (?<!PUBLIC) (?<!PUB) (?<!PRIMARY) (?<!SORT) (?<!PARTITION) (?<!ROUTING) (?<!CACHE) _KEY (?!\w))  # in .env
     | (?<!max) (?<!max.) token (?! iz | .? (ur[il] | endpoint))
     | (?<![a-z]) pass (?![a-z]) | (?-i: [a-z]Pass(?![a-z]) | [A-Z](?<!BY)PASS(?![A-Z]))  # dbPass and PGPASS"""
 )
@@ -47,6 +48,7 @@ _SETTING: Final = re.compile(
         | (?P<separator> [;?&{,] ) [ \t]*+ | (?<![\w./-]) )
     (?P<quote> ["']?+ ) (?P<name> [\w./-]++ ) ["'\]]{0,2}+ [ \t]*+ (?P<sign> =>? (?!=\ ) | :=? ) (?P<space> [ \t]*+ )"""
 )
+_OPTION: Final = re.compile(r"(?x) (?<!\S) -- (?P<name> [\w.-]++ ) [ \t]++ (?=[^\s-])")  # as in --password VALUE
 _QUOTED: Final = r"""(?s: "{3} .*? (?: "{3} | \Z ) | '{3} .*? (?: '{3} | \Z )
     | (?: " (?: [^"\\] | \\. )*+ "?+ | ' (?: [^'\\] | \\. )*+ '?+ )++ )"""
 _LINE: Final = re.compile(rf"(?x) (?: {_QUOTED} | \[ \r? \n [^\]]*+ )?+ (?: \\ \r? \n | [^\r\n] )*+")
@@ -92,7 +94,7 @@ def secret_spans(text: str) -> list[Span]:
         return [(0, len(text))]
     found = [each.span("secret") for shape in _SHAPES for each in shape.finditer(text) if each["secret"]]
     if SECRET_WORD.search(text) or _HEADER.search(text):
-        found += [*_in_fields(text), *_in_settings(text)]
+        found += [*_in_fields(text), *_in_settings(text), *_in_options(text)]
     spans: list[Span] = []
     for start, end in sorted(found):
         if spans and start < spans[-1][1]:
@@ -112,6 +114,16 @@ def _in_fields(text: str) -> Iterator[Span]:
         if value is not None and value[0].strip('\\"') not in ("", "null", "true", "false"):
             yield value.span()
             end = value.end()
+
+
+def _in_options(text: str) -> Iterator[Span]:
+    """Yield the words that follow options with secret names."""
+    at = 0
+    while option := _OPTION.search(text, at):
+        at = option.end()
+        if names_secret(option["name"]):
+            at = _end(_WORD, text, at)
+            yield from _unless_harmless(text, option.end(), at)
 
 
 def _in_settings(text: str) -> Iterator[Span]:

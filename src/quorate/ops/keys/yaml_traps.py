@@ -22,6 +22,7 @@ _ORDINARY: Final = str.maketrans(_SEPARATORS, "\ue000" * len(_SEPARATORS))
 _COMMENT_AFTER_TEXT: Final = re.compile(r"[ \t]*+#++(?![^\S\r\n]+[^ \t\r\n])")
 _COMMENT_AS_VALUE: Final = re.compile(r"[ \t]*+#(?![^\S\r\n]+[^ \t\r\n])")
 _COMMENT_BELOW: Final = re.compile(r"[ \t]*+[\r\n]++( ++)#\S")
+_COMMENT_LINE: Final = re.compile(r"( ++)#\S")
 _TIGHT_COMMENT: Final = re.compile(r"[^#]*+#\S")
 _BYTE_ORDER_MARK: Final = re.compile(r"[\r\n](?=\ufeff)")
 _LINE_BREAK: Final = re.compile(r"\r\n?|\n")
@@ -73,31 +74,42 @@ def _scalar_problem(text: str, event: Any) -> str:
         return ""
     if event.style in ("|", ">") and not event.value:
         return f"{event.style} begins a block, but no indented lines follow; {QUOTE}, or write '' for an empty value"
-    if event.style:
+    if event.style in ("|", ">"):
         return ""
     start, end = event.start_mark, event.end_mark
+    if start.line != end.line and _has_short_line(" " * start.column + text[start.index : end.index], event):
+        return (
+            "YAML joins the lines of this text; write it without quotes after | to keep them, or after >- to join them"
+        )
+    if event.style:
+        return ""
     if event.value and _COMMENT_AFTER_TEXT.match(text, end.index):
         return _CUT
     if not event.value and _COMMENT_AS_VALUE.match(text, end.index):
         return f"# begins a comment, so the value is empty; {QUOTE}, or write '' before the #"
-    if start.line != end.line and _has_short_line(" " * start.column + text[start.index : end.index], event):
-        return "YAML joins the lines of a text without quotes; begin it with | to keep them, or with >- to join them"
     return ""
 
 
 def _has_short_line(source: str, event: Any) -> bool:
-    """Return whether a plain scalar has a line break that wrapping does not explain."""
+    """Return whether a scalar has a line break that wrapping does not explain.
+
+    In quotes, programs write a line break of the value as an empty line, and continue a line after a backslash.
+    """
     lines = _LINE_BREAK.split(source)
     if (event.anchor or event.tag) and all(word[0] in "&!" for word in lines[0].split()):
         del lines[0]
     return any(
         len(line) + 1 + len(following.lstrip(" \t").partition(" ")[0]) <= WRAPPED_COLUMNS
         for line, following in pairwise(lines)
+        if not event.style or (line.strip() and following.strip() and not (event.style == '"' and line.endswith("\\")))
     )
 
 
 def _value_problem(text: str, key: Any, value: Any, is_flow: bool) -> str:
-    """Check what is between a key and a value without quotes, and below an empty value."""
+    """Check what is between a key and a value without quotes, and below an empty value or a block."""
+    comment = _COMMENT_LINE.match(text, value.end_mark.index) if value.style in ("|", ">") else None
+    if comment and len(comment[1]) > key.start_mark.column:
+        return "a line with # is indented less than its block, so it is a comment; indent it like the other lines"
     if value.style or value.tag == BINARY:
         return ""
     between = text[key.end_mark.index : value.start_mark.index]
