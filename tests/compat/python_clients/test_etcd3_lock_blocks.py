@@ -98,3 +98,10 @@ def test_block_that_lost_a_shared_lock_does_not_release_the_next_holder(etcd: et
         assert lock.is_acquired()
         other.submit(second.close).result()
     assert not lock.is_acquired()
+
+
+def test_forked_child_leaves_the_block_of_its_parent_without_an_error(etcd: etcd3.Etcd3Client) -> None:
+    with etcd.lock("job") as lock:
+        held = etcd.get(lock.key)[0]
+        lock._after_fork()
+    assert etcd.get(lock.key)[0] == held

@@ -84,7 +84,7 @@ class Lock:
         self.lease = None
         self.uuid = uuid.uuid4().bytes
         for block in self._blocks:
-            block.supersede(None)
+            block.lease, block.lost = None, False  # the block is still the parent's
             block.ended = threading.Event()  # the parent's renewing thread may have held its lock
 
     def acquire(self, timeout: float | None = 10) -> bool:
