@@ -24,10 +24,17 @@ def shell(redirected: str, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("words", COMMANDS, ids=lambda words: words[0])
-@pytest.mark.parametrize("redirected", [">/dev/full", ">&-", "<&- >&-"])
-def test_command_succeeds_when_stdout_is_full_or_closed(words: list[str], redirected: str) -> None:
+@pytest.mark.parametrize("redirected", [">&-", "<&- >&-"])
+def test_command_succeeds_when_stdout_is_closed(words: list[str], redirected: str) -> None:
     done = shell(redirected, "-m", *words)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("words", COMMANDS, ids=lambda words: words[0])
+def test_only_the_server_succeeds_when_stdout_is_full(words: list[str]) -> None:
+    done = shell(">/dev/full", "-m", *words)
+    is_tool = words[0] != "quorate.cli.etcd"
+    assert (done.returncode, "the output is incomplete" in done.stderr) == (is_tool, is_tool)
 
 
 CLOSED = """

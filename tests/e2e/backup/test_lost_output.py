@@ -72,14 +72,20 @@ def test_early_revert_command_equals_the_final_one_if_undo_recreates_a_leased_ke
     assert done.stderr.endswith(f"To revert: {done.stdout.splitlines()[-1].strip()}\n")
 
 
-@pytest.mark.parametrize("words", ["du", "top", "undo --help", "undo /k --revision=1 --diff", "ctl get /k"])
+@pytest.mark.parametrize(
+    "words",
+    [
+        "du",
+        "top",
+        "undo --help",
+        "undo /k --revision=1 --diff",
+        "ctl get /k",
+        "ctl del /k --prev-kv",
+        "ctl watch /k --rev=1",
+    ],
+)
 def test_lost_output_is_an_error(cluster, words: str) -> None:
     endpoints, client = cluster
     client.put("/k", "v")
     done = redirected([*words.split(), endpoints], ">/dev/full")
     assert (done.returncode, done.stderr.lower()) == (1, f"error: {LOST}\n")
-
-
-def test_etcdctl_put_succeeds_with_a_full_stdout_as_upstream(cluster) -> None:
-    done = redirected(["ctl", "put", "/k", "v", cluster[0]], ">/dev/full")
-    assert (done.returncode, done.stderr) == (0, "")

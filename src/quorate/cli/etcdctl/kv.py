@@ -6,8 +6,7 @@ import time
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.flags import FlagSet, parse_int64
-from quorate.cli.framework.process import write_failure
-from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args, lost_output
+from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.client.kv_codec import DELETE_RANGE_FIELDS, PUT_FIELDS, RANGE_FIELDS, Request
 from quorate.client.ranges import span
 lazy from quorate.cli.etcdctl.printers.simple import SimplePrinter
@@ -158,8 +157,6 @@ def get(context: Context) -> None:
         printer.value_only = True
     printer.keys_only = context.on("keys-only")
     printer.show("get", answer)
-    if reason := write_failure(sys.stdout):  # upstream exits with 0, and a truncated dump passes for a complete one
-        raise ExitError(ERROR, lost_output(reason))
 
 
 def delete(context: Context) -> None:

@@ -12,7 +12,7 @@ from quorate.cli.etcdctl.flags import WATCH_FLAGS
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.flags import FlagSet, UsageError
-from quorate.cli.framework.process import end_text, start_text
+from quorate.cli.framework.process import end_text, start_text, write_failure
 from quorate.cli.framework.program import BAD_ARGS, ERROR, INTERRUPTED, INVALID_INPUT, ExitError, bad_args
 from quorate.client.ranges import prefix_end
 from quorate.proto import rpc_pb2 as pb
@@ -82,6 +82,8 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
         context.print(f"progress notify: {response.header.revision}\n")
     context.printer.show("watch", response)
     if not command:
+        if write_failure(sys.stdout):  # `Program.run` adds the reason
+            raise ExitError(ERROR)
         return
     for event in response.events:
         extra = {

@@ -31,11 +31,6 @@ def bad_args(text: str) -> ExitError:
     return ExitError(BAD_ARGS, text)
 
 
-def lost_output(reason: str) -> str:
-    """Return the error text for a result of `write_failure`."""
-    return f"cannot write to standard output, so the output is incomplete: {reason}"
-
-
 class Context(FlagSet):
     """The flags and arguments of one run of a command. `path` leads from the root to the command."""
 
@@ -74,8 +69,8 @@ class Program:
     def run(self, words: Sequence[str]) -> int:
         """Run the command that the words name, and return the exit status."""
         status = self._run(words)
-        if not self.matches_upstream and (reason := write_failure(sys.stdout)):
-            self.print_error(lost_output(reason))
+        if reason := write_failure(sys.stdout):  # upstream exits with 0, so a truncated dump passes for a complete one
+            self.print_error(f"cannot write to standard output, so the output is incomplete: {reason}")
             return ERROR
         return status
 
