@@ -42,6 +42,10 @@ SETTINGS = [
     "run --password=hidden --host=open && TOKEN='hidden hidden' open",
     "run --password hidden --token 'hidden hidden' --password-file open --host open",
     "STRIPE_KEY=hidden\nPUBLIC_KEY=open\nSORT_KEY=open",
+    'args: ["--password", "hidden", "--host", "open"]\nmore:\n- --token\n- hidden\n- open',
+    "env:\n- value: hidden\n  name: DB_PASSWORD\n- value: open\n  name: HOST",
+    "https://hiddenhiddenhiddenhidden@open/a https://open/x?sv=open&sig=hidden",
+    '{"auths": {"open": {"auth": "hidden"}}}',
     "Authorization: Bearer hidden\nAccept: open",
     "{'password':'hidden','host':'open'}",
     # JSON

@@ -31,6 +31,8 @@ _SHAPES: Final = (
     ),
     # In a URL. A port is no password, which may have / and @.
     re.compile(r"(?x) :// (?P<secret> [^/@\s:]* : (?!\d+[/?\#]) ((?!://)\S)+ ) (?=@)"),
+    re.compile(r"(?x) :// (?P<secret> [\w-]{20,}+ ) @"),  # a token in place of the user
+    re.compile(r"(?x) [?&] sig= (?P<secret> [^&\s\"']++ )"),  # Azure's shared access signature
     re.compile(r"(?x) (?<!\S) [^\s:]*+ : (?!//) (?P<secret> \S+ ) @ (tcp[46]?\( | unix\( | /)"),  # Go's MySQL driver
     re.compile(r"(?x) jdbc:oracle: \w++ : [^\s/@:]++ / (?P<secret> [^\s@]{1,200}+ ) @"),
     re.compile(  # a section of INI or TOML
@@ -48,12 +50,15 @@ _SETTING: Final = re.compile(
         | (?P<separator> [;?&{,] ) [ \t]*+ | (?<![\w./-]) )
     (?P<quote> ["']?+ ) (?P<name> [\w./-]++ ) ["'\]]{0,2}+ [ \t]*+ (?P<sign> =>? (?!=\ ) | :=? ) (?P<space> [ \t]*+ )"""
 )
-_OPTION: Final = re.compile(r"(?x) (?<!\S) -- (?P<name> [\w.-]++ ) [ \t]++ (?=[^\s-])")  # as in --password VALUE
+_OPTION: Final = re.compile(  # as in --password VALUE, also as two items of a list
+    r"""(?x) (?<![\w-]) -- (?P<name> [\w.-]++ ) (?: [ \t]++ | ["']?+ (?: , \s*+ | \r?\n [ \t]*+ -[ ]++ ) ) (?=[^\s-])"""
+)
 _QUOTED: Final = r"""(?s: "{3} .*? (?: "{3} | \Z ) | '{3} .*? (?: '{3} | \Z )
     | (?: " (?: [^"\\] | \\. )*+ "?+ | ' (?: [^'\\] | \\. )*+ '?+ )++ )"""
 _LINE: Final = re.compile(rf"(?x) (?: {_QUOTED} | \[ \r? \n [^\]]*+ )?+ (?: \\ \r? \n | [^\r\n] )*+")
 _WORD: Final = re.compile(rf"(?x) {_QUOTED}?+ (?: \\. | \S )*+")
 _FLOW_ITEM: Final = re.compile(rf"(?x) {_QUOTED} | \[ [^\]]*+ \]?+ | \{{ [^}}]*+ \}}?+ | (?: [^,}}\r\n] | ,(?=\S) )*+")
+_REST_OF_LINE: Final = re.compile(r"[^\r\n]*+")
 _NAME: Final = re.compile(r"""["']?+[\w.-]*+""")
 _PARAMETER: Final = re.compile(rf"(?x) {_QUOTED}?+ [^&\s]*+")
 _AFTER_SEPARATOR: Final = {
@@ -80,6 +85,7 @@ def names_secret(name: str, value: Any = "", within: bool = False) -> bool:
     `within` means that an enclosing field is named like a secret.
     """
     is_header = not isinstance(value, dict) and _HEADER.fullmatch(name) is not None
+    is_header |= name == "auth" and isinstance(value, str) and value != ""  # in Docker's config.json
     return (within or is_header or SECRET_WORD.search(name) is not None) and _REFERENCE.search(name) is None
 
 
@@ -127,12 +133,17 @@ def _in_options(text: str) -> Iterator[Span]:
 
 
 def _in_settings(text: str) -> Iterator[Span]:
-    """Yield the values of settings with secret names, and the `value` that follows `name: DB_PASSWORD`."""
+    """Yield the values of settings with secret names, and the `value` beside `name: DB_PASSWORD`."""
     at, follows_name = 0, False
+    value: Span | None = None  # of the previous setting, if that is `- value:`
     while setting := _SETTING.search(text, at):
         at, name = setting.end(), setting["name"]
         is_secret = follows_name if name == "value" else names_secret(name)
         follows_name = name == "name" and names_secret(text[at : _end(_NAME, text, at)].lstrip("\"'"))
+        if follows_name and value and "-" not in (setting["lead"] or "-"):
+            yield from _unless_harmless(text, *value)
+            follows_name = False
+        value = (at, _end(_REST_OF_LINE, text, at)) if name == "value" and "-" in (setting["lead"] or "") else None
         if not is_secret or not _is_setting(setting):
             continue
         if setting["lead"] is None or setting["comment"]:
