@@ -195,6 +195,8 @@ def test_database_is_refused_if_it_lacks_writes_of_its_wal_or_has_a_changed_byte
         succeeds(*undo(member, "--prefix=/other/", f"--from={killed}", "--yes"))
         succeeds(*undo(member, "--prefix=/app/", f"--from={killed}", f"--revision={revision}", "--dry-run"))
         succeeds(*undo(member, "--prefix=/app/", f"--from={clean}", "--dry-run"))
+        shutil.rmtree(tmp_path / "killed/member/wal")  # as with --wal-dir
+        assert f"cleanly, add --revision={revision}" in fails("export", "--prefix=/app/", f"--from={killed}")
         clean.write_bytes(clean.read_bytes().replace(b"VALUE", b"VALVE"))
         assert "its key '/app/2' contradicts" in fails(*undo(member, "--prefix=/app/", f"--from={clean}", "--yes"))
 

@@ -51,7 +51,13 @@ class SnapshotFile:
     def check_wal(self, scope: Scope) -> None:
         """Raise ArchiveError if the file is a member's database, and lacks writes in a scope. Raises OSError."""
         applied = schema.decode_u64(self._database.pairs(schema.META).get(schema.CONSISTENT_INDEX))
-        if count := unapplied_writes(self._disk, self.path, applied, scope):
+        count = 0 if self.has_checksum else unapplied_writes(self._disk, self.path, applied, scope)
+        if count is None:
+            raise ArchiveError(
+                f"{self.path} may lack its member's last writes, and there is no member/wal to check that. Use a "
+                f"snapshot. If the member was stopped cleanly, add --revision={self.revision}"
+            )
+        if count:
             raise ArchiveError(
                 f"{self.path} lacks the last writes to the selected keys, which are only in the member's WAL (up to "
                 f"{count}). Use a snapshot, or stop the member cleanly after it has started again. To accept the "
@@ -130,6 +136,6 @@ def _members_of(path: str, database: Database) -> dict[int, str]:
 
 def _no_checksum(path: str) -> str:
     return (
-        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If its member was killed, "
-        "and its WAL is not in ../wal, it may also lack the last writes"
+        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it was copied without "
+        "its WAL from a member that was killed, it may also lack the last writes"
     )

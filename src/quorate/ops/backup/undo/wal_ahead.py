@@ -22,12 +22,17 @@ from quorate.storage.wal_reader import RecordReader, list_segments, select_segme
 from quorate.storage.wal_record import ENTRY
 
 
-def unapplied_writes(disk: Disk, db_path: str, applied: int, scope: Scope) -> int:
-    """Count the requests after the index `applied` that may write in a scope. Raises OSError."""
+def unapplied_writes(disk: Disk, db_path: str, applied: int, scope: Scope) -> int | None:
+    """Count the requests after the index `applied` that may write in a scope. Raises OSError.
+
+    Return None for a member's database whose WAL is elsewhere, as with --wal-dir.
+    """
     snap = os.path.dirname(os.path.realpath(db_path) if os.path.islink(db_path) else os.path.abspath(db_path))
     wal = f"{os.path.dirname(snap)}/wal"
-    if os.path.basename(snap) != "snap" or not has_segments(disk, wal):
+    if os.path.basename(snap) != "snap":
         return 0
+    if not has_segments(disk, wal):
+        return None if snap.endswith("/member/snap") else 0
     return sum(
         _writes(pb.RequestOp(request_put=each.put), scope)
         or _writes(pb.RequestOp(request_delete_range=each.delete_range), scope)
