@@ -110,3 +110,14 @@ def test_key_that_was_created_during_the_deletion_is_listed(member: Member, clie
     output = succeeds(*undo(member, "--prefix=/p/", "--before-delete=/p/first"))
     assert "Leave out 1 key both created and deleted since:\n  /p/late\n" in output
     assert values(client) == {"/p/first": "old", "/p/again": "old"}
+
+
+def test_revert_command_keeps_later_writes(member: Member, client) -> None:
+    fill(client, ["/p/1", "/p/2"])
+    client.delete("/p/", prefix=True)
+    fill(client, ["/p/stock"])
+    revert = succeeds(*undo(member, "--prefix=/p/", "--before-delete=/p/1")).splitlines()[-1].split()
+    fill(client, ["/p/2", "/p/stock", "/p/order"], "new")
+    assert "Leave out 3 keys written after revision" in succeeds(*undo(member, *revert[2:]))
+    assert values(client) == {"/p/2": "new", "/p/stock": "new", "/p/order": "new"}
+    assert "the selection has none" in fails(*undo(member, "--prefix=/mistyped/", "--before-delete=/p/1"))

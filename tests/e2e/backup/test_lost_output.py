@@ -63,13 +63,14 @@ def test_revert_command_is_on_stderr_if_stdout_has_no_reader(cluster, change) ->
     assert cluster[1].get("/k").value == b"before"
 
 
-def test_early_revert_command_equals_the_final_one_if_undo_recreates_a_leased_key(cluster) -> None:
+def test_early_revert_command_has_the_final_flags_if_undo_recreates_a_leased_key(cluster) -> None:
     endpoints, client = cluster
     client.put("/lock", "x", lease=client.lease_grant(600).ID)
     client.delete("/lock")
     done = quorate("undo", "--before-delete=/lock", endpoints, "--yes")
     assert "--include-leased" in done.stderr
-    assert done.stderr.endswith(f"To revert: {done.stdout.splitlines()[-1].strip()}\n")
+    final = [word for word in done.stdout.splitlines()[-1].split() if not word.startswith("--keep-after=")]
+    assert done.stderr.endswith(f"To revert: {' '.join(final)}\n")
 
 
 @pytest.mark.parametrize(

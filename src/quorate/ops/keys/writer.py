@@ -78,6 +78,7 @@ class Writer:
         self.written = dict.fromkeys(ACTIONS, 0)
         self.skipped = {reason: Keys() for reason in (CHANGED, LEASE_ENDED, TOO_LARGE)}
         self.in_doubt = False  # a transaction that is not counted in `written` may have been applied
+        self.last_revision = 0  # no step that is counted in `written` is later
         self.took_key = False  # a step that is counted in `written` has `takes_key`
         self.ended_leases: set[int] = set()  # steps with these leases are skipped
         self._skip_forbidden_leases = skip_forbidden_leases
@@ -131,12 +132,15 @@ class Writer:
             attempt += 1
             was_in_doubt, self.in_doubt = self.in_doubt, True
             try:
-                return (await client.txn(compares, writes, timeout_s=WRITE_TIMEOUT_S)).succeeded
+                response = await client.txn(compares, writes, timeout_s=WRITE_TIMEOUT_S)
             except EtcdError as error:
                 self.in_doubt = was_in_doubt or error.maybe_applied
                 may_retry = error.maybe_applied or error.text == errors.TOO_MANY_REQUESTS.text
                 if attempt == ATTEMPTS or not may_retry or error.text == errors.NO_SPACE.text:
                     raise
+            else:
+                self.last_revision = response.header.revision
+                return response.succeeded
             await asyncio.sleep(attempt * PAUSE_S)
 
     async def _still_valid(self, client: Client, batch: list[Step]) -> list[Step]:

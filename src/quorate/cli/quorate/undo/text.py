@@ -29,7 +29,7 @@ _LEASE_WARNING: Final = (
 def undo_report(plan: Plan, origin: Origin) -> Report:
     """Describe what an undo will do."""
     groups = {**plan.actions, "lease_ended": plan.lease_ended, "made_permanent": plan.made_permanent}
-    groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive}
+    groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive, "written_later": plan.written_later}
     shortfall = ""
     if isinstance(plan, ImportUndoPlan):
         groups["not_imported"] = plan.not_imported
@@ -43,6 +43,8 @@ def undo_report(plan: Plan, origin: Origin) -> Report:
         }
         if plan.scope.keys and plan.changed_since.count:
             shortfall = "the key exists with another value, so it was not brought back"
+        elif not plan.has_keys:
+            shortfall = "no key was brought back, because the selection has none"
     fields: dict[str, object] = {
         "revision": origin.revision,
         "source": origin.kind,
@@ -89,6 +91,7 @@ def _key_lines(plan: Plan) -> list[str]:
         ("Put back {} with a lease that is still alive", plan.lease_alive),
         (taken, plan.lease_taken),
         (ended, plan.lease_ended),
+        (f"Leave out {{}} written after revision {plan.keep_after}", plan.written_later),
     ]
     if isinstance(plan, ImportUndoPlan):
         groups.append(("Leave out {} with another value than in the file", plan.not_imported))
