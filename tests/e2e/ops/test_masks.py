@@ -131,6 +131,7 @@ def test_masking_takes_linear_time() -> None:
         "name: ",
         "jdbc:oracle:a:b/",
         "kind",
+        ".--",
     ]
     rng = random.Random(1)
 

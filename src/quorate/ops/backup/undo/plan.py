@@ -33,17 +33,13 @@ class Plan:
     """The steps of an undo.
 
     If `lease_ttl_s` is set, keys whose lease has ended get a new lease with that TTL. With `includes_leased`, keys that
-    a lease has taken are undone like any others. Unless `keep_after` is 0, keys that were written after that revision
-    stay as they are, so that the revert of an undo spares other clients' later writes.
+    a lease has taken are undone like any others.
     """
 
-    def __init__(
-        self, scope: Scope, scratch: Scratch, lease_ttl_s: int = 0, includes_leased: bool = False, keep_after: int = 0
-    ) -> None:
+    def __init__(self, scope: Scope, scratch: Scratch, lease_ttl_s: int = 0, includes_leased: bool = False) -> None:
         self.scope = scope
         self.lease_ttl_s = lease_ttl_s
         self.includes_leased = includes_leased
-        self.keep_after = keep_after
         self.keeps_changes = False  # set this before `fill` to use `changes`
         self.cluster_id = 0
         self.revision = 0  # the current revision when the plan was made
@@ -52,7 +48,6 @@ class Plan:
         self.lease_alive = Keys()  # they get a lease back that has not ended
         self.lease_taken = Keys()  # in `actions` only with `includes_leased`
         self.made_permanent = Keys()  # they have a lease now, and had none
-        self.written_later = Keys()  # after `keep_after`
         self.takes_keys = False  # a step has `takes_key`
         self.has_keys = False  # a selected key existed then, or exists now
         self.unchanged = 0
@@ -95,13 +90,9 @@ class Plan:
                 while old is not None and old[0] < key:
                     await self._compare(client, old, None)
                     old = next(olds, None)
-                earlier_pair = None
                 if old is not None and old[0] == key:
-                    earlier_pair, old = old, next(olds, None)
-                if 0 < self.keep_after < pair.mod_revision:
-                    self.written_later.add(key)
-                elif earlier_pair is not None:
-                    await self._compare(client, earlier_pair, pair)
+                    await self._compare(client, old, pair)
+                    old = next(olds, None)
                 else:
                     self._delete(pair)
         while old is not None:
