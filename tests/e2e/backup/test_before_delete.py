@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
+from quorate.ops.backup.undo.revert import format_revisions, parse_revisions
 from tests.e2e.backup.harness import backing_up, fails, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
 from tests.support.oracle import Member, running
@@ -115,9 +116,26 @@ def test_key_that_was_created_during_the_deletion_is_listed(member: Member, clie
 def test_revert_command_keeps_later_writes(member: Member, client) -> None:
     fill(client, ["/p/1", "/p/2"])
     client.delete("/p/", prefix=True)
-    fill(client, ["/p/stock"])
+    fill(client, ["/p/stock", "/p/token"])
     revert = succeeds(*undo(member, "--prefix=/p/", "--before-delete=/p/1")).splitlines()[-1].split()
     fill(client, ["/p/2", "/p/stock", "/p/order"], "new")
-    assert "Leave out 3 keys written after revision" in succeeds(*undo(member, *revert[2:]))
+    client.delete("/p/token")
+    assert "Leave out 4 keys written or deleted in other revisions" in succeeds(*undo(member, *revert[2:]))
     assert values(client) == {"/p/2": "new", "/p/stock": "new", "/p/order": "new"}
     assert "the selection has none" in fails(*undo(member, "--prefix=/mistyped/", "--before-delete=/p/1"))
+
+
+def test_revert_keeps_a_write_between_the_revisions_of_the_undo(member: Member, client) -> None:
+    before = fill(client, ["/p/deleted"])
+    first, _ = (client.put(key, "new").header.revision for key in ("/p/own", "/p/other"))
+    spans = format_revisions([first, client.delete("/p/deleted").header.revision])
+    succeeds(*undo(member, "--prefix=/p/", f"--revision={before}", f"--only-revisions={spans}"))
+    assert values(client) == {"/p/deleted": "old", "/p/other": "new"}
+
+
+def test_revisions_are_written_as_spans() -> None:
+    assert format_revisions({10, 6, 7, 8}) == "6-8,10"
+    assert parse_revisions("6-8,10") == [(6, 8), (10, 10)]
+    for text in ("", "0", "8-6", "6,6", "6-", "6, 7"):
+        with pytest.raises(ValueError, match="expected ascending revisions"):
+            parse_revisions(text)

@@ -69,7 +69,7 @@ def test_early_revert_command_has_the_final_flags_if_undo_recreates_a_leased_key
     client.delete("/lock")
     done = quorate("undo", "--before-delete=/lock", endpoints, "--yes")
     assert "--include-leased" in done.stderr
-    final = [word for word in done.stdout.splitlines()[-1].split() if not word.startswith("--keep-after=")]
+    final = [word for word in done.stdout.splitlines()[-1].split() if not word.startswith("--only-revisions=")]
     assert done.stderr.endswith(f"To revert: {' '.join(final)}\n")
 
 

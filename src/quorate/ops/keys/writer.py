@@ -78,7 +78,7 @@ class Writer:
         self.written = dict.fromkeys(ACTIONS, 0)
         self.skipped = {reason: Keys() for reason in (CHANGED, LEASE_ENDED, TOO_LARGE)}
         self.in_doubt = False  # a transaction that is not counted in `written` may have been applied
-        self.last_revision = 0  # no step that is counted in `written` is later
+        self.revisions: set[int] = set()  # of the steps in `written`, except deletions whose response was lost
         self.took_key = False  # a step that is counted in `written` has `takes_key`
         self.ended_leases: set[int] = set()  # steps with these leases are skipped
         self._skip_forbidden_leases = skip_forbidden_leases
@@ -139,7 +139,8 @@ class Writer:
                 if attempt == ATTEMPTS or not may_retry or error.text == errors.NO_SPACE.text:
                     raise
             else:
-                self.last_revision = response.header.revision
+                if response.succeeded:
+                    self.revisions.add(response.header.revision)
                 return response.succeeded
             await asyncio.sleep(attempt * PAUSE_S)
 
@@ -155,6 +156,7 @@ class Writer:
                 valid.append(step)
             elif (now and (now.value, now.lease)) == wanted:  # by an earlier attempt, or by another client
                 self._count(step)
+                self.revisions.update([now.mod_revision] if now else [])
             else:
                 self.skipped[CHANGED].add(step.key)
         return valid

@@ -9,6 +9,7 @@ from quorate.ops.backup.objects import show_time
 from quorate.ops.backup.undo.deleted import DeletedKeysPlan
 from quorate.ops.backup.undo.imports import ImportUndoPlan
 from quorate.ops.backup.undo.plan import Plan
+from quorate.ops.backup.undo.revert import RevertPlan
 from quorate.ops.backup.undo.source import Origin, show_members
 from quorate.ops.keys.writer import DELETE, RECREATE, RESET
 
@@ -29,12 +30,14 @@ _LEASE_WARNING: Final = (
 def undo_report(plan: Plan, origin: Origin) -> Report:
     """Describe what an undo will do."""
     groups = {**plan.actions, "lease_ended": plan.lease_ended, "made_permanent": plan.made_permanent}
-    groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive, "written_later": plan.written_later}
+    groups |= {"lease_taken": plan.lease_taken, "lease_alive": plan.lease_alive}
     shortfall = ""
     if isinstance(plan, ImportUndoPlan):
         groups["not_imported"] = plan.not_imported
         if count := plan.not_imported.count:
             shortfall = f"the revert left out {plural(count, 'key')}. If the file has changed, {CHANGED_FILE_ADVICE}"
+    if isinstance(plan, RevertPlan):
+        groups["other_writes"] = plan.other_writes
     if isinstance(plan, DeletedKeysPlan):
         groups |= {
             "changed_since": plan.changed_since,
@@ -91,10 +94,11 @@ def _key_lines(plan: Plan) -> list[str]:
         ("Put back {} with a lease that is still alive", plan.lease_alive),
         (taken, plan.lease_taken),
         (ended, plan.lease_ended),
-        (f"Leave out {{}} written after revision {plan.keep_after}", plan.written_later),
     ]
     if isinstance(plan, ImportUndoPlan):
         groups.append(("Leave out {} with another value than in the file", plan.not_imported))
+    if isinstance(plan, RevertPlan):
+        groups.append(("Leave out {} written or deleted in other revisions", plan.other_writes))
     return lines + [line for title, keys in groups if keys.count for line in listed(title, keys)]
 
 
