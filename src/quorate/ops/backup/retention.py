@@ -156,7 +156,7 @@ def snapshots_to_keep(
     jumps, disputed = history.head.jumps, history.disputed()
     wanted = {*periodic(known, jumps, policy, now), *periodic(intact, jumps, policy, now), *intact[-1:], *disputed}
     lost_revisions = {each.revision for each in wanted.difference(intact)}
-    wanted.update(each for each in intact if each.revision in lost_revisions)
+    wanted.update(each for each in known if each.revision in lost_revisions)  # a substitute may be lost too
     return [each.name for each in known if base is None or each >= base or each in wanted]
 
 
