@@ -70,5 +70,13 @@ def test_change_that_is_dated_in_the_future_does_not_hide_a_lost_snapshot():
     assert play(1010837).keys() >= {"clock_jump", "vanishing_snapshots"}
 
 
+def test_lost_substitute_of_an_acknowledged_snapshot_stays_reported():
+    assert play(920297)["lost_object"] >= 2
+
+
+def test_snapshot_that_is_dated_in_the_future_does_not_supersede_later_users():
+    assert play(920088)["new_users"] >= 2
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

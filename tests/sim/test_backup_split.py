@@ -94,7 +94,8 @@ def test_agent_notices_a_copy_that_ran_while_it_was_paused(world):
 
 
 @pytest.mark.parametrize("enabled", [False, True])
-def test_original_takes_one_snapshot_after_that_of_a_copy_with_other_users(world, enabled):
+@pytest.mark.parametrize("error_us", [0, -60 * MINUTE, 60 * MINUTE])
+def test_original_takes_one_snapshot_after_that_of_a_copy_with_other_users(world, enabled, error_us):
     def snapshots():
         return load_histories(world.store)[0].snapshots
 
@@ -103,6 +104,7 @@ def test_original_takes_one_snapshot_after_that_of_a_copy_with_other_users(world
     world.archive_write(MINUTE)
     twin = start_twin(world)
     world.until(lambda: twin.writer)
+    world.set_clock(twin.machine, error_us, 60 * MINUTE)
     twin.cluster.change_users(enabled)
     world.until(lambda: snapshots()[-1].writer == twin.writer.head.writer)
     world.stop(twin)
