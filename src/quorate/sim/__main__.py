@@ -65,6 +65,8 @@ class Runner:
             plan = self._general_plan(seed)
         if self.autopilot == "on":
             plan.use_autopilot()
+        if isinstance(plan, LossPlan):
+            plan.with_autopilot = self.autopilot != "off"
         if self.faults:
             plan.faults = list(self.faults)
         plan.faults = [name for name in plan.faults if name not in self.without]

@@ -8,6 +8,7 @@
 - Committed entries are durable on a quorum. This is sampled, because it requires reading the WALs.
 - Raft's configuration and the cluster's member list both match the applied entries.
 - A write is never committed if its call ended while the write was still waiting to be proposed.
+- No leader's comparison finds a difference in the members' data.
 - Autopilot never defragments two members at once, unless a leader found one of them down under NOSPACE.
   Clients' own defragmentations may overlap with anything.
 
@@ -143,6 +144,8 @@ class Observer:
             self._down.pop(node.member_id, None)
         if server.autopilot.agent.defragmenting:
             self._check_defragmenting(node)
+        if warning := server.autopilot.journal.warnings.get(("data-differs", 0)):
+            raise Violation(f"{node.name}: {warning.text}")
         for pending in server.raft.proposals.unproposed():
             if isinstance(pending.done, ServerCall) and pending.done.ended:
                 self.abandoned.add(pending.data)

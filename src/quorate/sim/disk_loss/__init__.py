@@ -6,9 +6,9 @@ flags makes twins.
 
 Any subset of the disks is emptied under a light write load, also during a bootstrap, a join or a restore. Runs add
 crashes, pauses, partitions, late DNS, growth to three and five members, removals, stale requests to join, and a
-leftover --force-new-cluster. Those with bad volumes have autopilot, and power cuts during the repairs. A third of the
-seeds run without --auto-membership; `manual` describes their faults and checks. The last line of the output says how
-often each situation was reached.
+leftover --force-new-cluster. Those with bad volumes have power cuts during the repairs, and autopilot unless it is
+turned off. A third of the seeds run without --auto-membership; `manual` describes their faults and checks. The last
+line of the output says how often each situation was reached.
 
 A run can have several clusters and histories, so it has its own checks instead of the observer and the model:
 

@@ -54,6 +54,7 @@ class LossPlan(Plan):
     kubeadm: bool = False  # the first member lists only itself, and the others are added
     becomes_existing: bool = False  # once the cluster has formed, all members get its list and `existing`
     short_appends: bool = False  # a member catches up in many steps, as it does with megabytes of entries
+    with_autopilot: bool = True  # in the runs with bad volumes
 
     def __init__(self, seed: int, members: int = 0, manual: bool = False) -> None:
         """With `manual`, every seed runs without --auto-membership."""
@@ -96,7 +97,7 @@ class LossPlan(Plan):
 
     def use_bad_volumes(self) -> None:
         """Choose the settings of `deploy/`."""
-        self.auto, self.autopilot, self.archive = True, True, False
+        self.auto, self.autopilot, self.archive = True, self.with_autopilot, False
 
     def describe(self) -> str:
         archive = (", archive to restore" if self.may_restore else ", archive") if self.archive else ""
