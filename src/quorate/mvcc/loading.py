@@ -7,8 +7,8 @@ At startup the steps run back to back. For a received snapshot they are spread o
     the keys of the index -> sorted runs -> the live and dead sets      some keys per step; see `_Order`
 
 After the compact revision (1 if there was no compaction), no revision may be missing, and each must be a valid
-successor of its key's previous one. bbolt pages have no checksums, so this is how lost, stale or changed pages are
-detected. The exception is keys that were `converted` from v2.
+successor of its key's previous one. This detects lost and stale pages, and changed ones that have no
+checksums. The exception is keys that were `converted` from v2.
 """
 
 from bisect import bisect_left

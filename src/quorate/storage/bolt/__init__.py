@@ -1,8 +1,9 @@
 """Reads and writes the bbolt file format, which `member/snap/db` uses.
 
-Reading order: `page` (formats), `tree` and `cursor` (reading a bucket), `freelist`, `edit` (turning changes into new
-pages), `tx` (transactions and the two phases of a commit), `reach` (finding the pages in use), `db` (opening, ordering
-commits), `check` (consistency check), `compact` (the copy made by defragmentation), `residency` (uncached pages).
+Reading order: `page` (formats), `sums` (checksums), `tree` and `cursor` (reading a bucket), `freelist`, `edit` (turning
+changes into new pages), `tx` (transactions and the two phases of a commit), `reach` (finding the pages in use), `db`
+(opening, ordering commits), `check` (consistency check), `compact` (the copy made by defragmentation), `residency`
+(uncached pages).
 """
 
 from quorate.storage.bolt.compact import DenseCopy

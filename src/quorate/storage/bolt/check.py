@@ -4,19 +4,20 @@ The check reads everything, changes nothing and never raises CorruptError. An un
 subtree is skipped, so the subtree's pages are reported as unreachable too. Findings are in traversal order.
 
 Detected:
+- wrong checksums;
 - pages that are out of bounds, have a wrong type or ID, are used twice, are both in use and free, or are neither;
 - element tables that point outside the page or have wrong flags, and data with overlaps, gaps or trailing bytes;
 - keys that are empty, out of order, or outside the range given by the parent branch page;
 - invalid bucket headers, and plain values next to the top-level buckets.
 
-Not detected, because pages have no checksums: changed bytes in a value, or in a key that stays in order; a wrong size
-of a page's last entry, if it ends within the zeros around the true end; a branch entry that points to an older copy of
-the same subtree; and a lost nested bucket in a file without a persisted freelist.
+A page that is replaced by an older copy of the same subtree is not detected. Nor are these, in pages without checksums:
+changed bytes in a value, or in a key that stays in order; a wrong size of a page's last entry, if it ends within the
+zeros around the true end; and a lost nested bucket in a file without a persisted freelist.
 
 A branch page with one child is accepted, although bbolt cannot delete below it. Quorate 0.2.0 could write such pages,
 and its snapshots must stay restorable. Defragmentation removes them.
 
-Source: bbolt tx_check.go. The checks of element data are Quorate's own (every known writer packs it without gaps).
+Source: bbolt tx_check.go. The checks of element data are Quorate's own (all writers pack it after the table or sums).
 """
 
 from collections.abc import Iterator
@@ -36,6 +37,8 @@ from quorate.storage.bolt.page import (
     PAGE_HEADER_SIZE,
     Meta,
     Pages,
+    gap_of,
+    has_sums,
     is_branch,
     read_freelist,
     table_of,
@@ -110,14 +113,18 @@ class _Checker:
         seen = self._reach(page, pgid, stack, freed)
         if seen:
             return
-        keys = self._elements(page, f"page {pgid}")
+        keys = self._elements(page, f"page {pgid}", gap_of(page) if has_sums(page) else 0)
         if keys is None:
             return
         self._order(keys, visit, is_branch(page))
         if is_branch(page):
             self._branch(page, keys, visit, stack)
-        else:
-            self._leaf(page, keys, visit, stack)
+            return
+        try:
+            self.pages.leaf(page, pgid).verify(0, len(keys))
+        except CorruptError as error:
+            self.problems.append(error.text)
+        self._leaf(page, keys, visit, stack)
 
     def _reach(self, page: bytes, pgid: int, stack: tuple[int, ...], freed: bytearray | None) -> bool:
         """Mark a page and its overflow pages as in use. Return True if any was already marked."""
@@ -132,7 +139,7 @@ class _Checker:
                 self.problems.append(f"page {used}: reachable freed")
         return seen
 
-    def _elements(self, page: bytes, name: str) -> list[bytes] | None:
+    def _elements(self, page: bytes, name: str, gap: int = 0) -> list[bytes] | None:
         """Check the element table of a page, or of an inline one; return the keys, or None when they cannot be read."""
         _, flags, count, overflow = HEADER.unpack_from(page)
         table = table_of(count).unpack_from(page, PAGE_HEADER_SIZE)
@@ -155,13 +162,13 @@ class _Checker:
                 self.problems.append(f"{name}: element {index} has a key of {key_size} bytes")
             keys.append(page[start : start + key_size])
             extents.append((start, end))
-        self._extents(page, extents, overflow, name)
+        self._extents(page, extents, overflow, name, gap)
         return keys
 
-    def _extents(self, page: bytes, extents: list[tuple[int, int]], overflow: int, name: str) -> None:
-        """Check that the elements' data is contiguous from the end of the table, in any order."""
+    def _extents(self, page: bytes, extents: list[tuple[int, int]], overflow: int, name: str, gap: int) -> None:
+        """Check that the elements' data is contiguous from `gap` bytes after the table, in any order."""
         extents.sort()
-        expected = PAGE_HEADER_SIZE + ELEMENT_SIZE * len(extents)
+        expected = PAGE_HEADER_SIZE + ELEMENT_SIZE * len(extents) + gap
         for start, end in extents:
             if start != expected:
                 what = "overlaps" if start < expected else "leaves a gap"

@@ -126,6 +126,7 @@ class TreeCursor(Cursor):
             run = self._run_of(leaf)
             if run.index >= run.stop:
                 continue
+            leaf.verify(run.index, run.stop)
             pairs += run.stop - run.index
             if self.abridges and leaf.size > thresholds().db_abridged_bytes * leaf.count:
                 for index in range(run.index, run.stop):

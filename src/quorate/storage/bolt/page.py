@@ -1,8 +1,9 @@
-"""The page formats of a bbolt file, and bounds-checked access to pages through the memory map.
+"""The page formats of a bbolt file, and verified access to pages through the memory map.
 
-`Pages` shows one committed state of a file. Everything that it reads is bounds-checked, and a violation raises
-CorruptError with the file and offset. A `Leaf` is read in place: only its header, its element table and the requested
-keys and values are copied out of the map. Lookups cache the branch pages, and search them without allocating.
+`Pages` shows one committed state of a file. Everything that it reads is bounds-checked, and compared with the page's
+checksums (see `sums`). A violation raises LocalDamageError with the file and offset. A `Leaf` is read in place: only
+its header, its element table and the requested keys and values are copied out of the map, and verified each time.
+Lookups cache the verified branch pages, and search them without allocating.
 
 Source of the format: bbolt internal/common/{page,meta,inode,bucket}.go. Everything is little-endian. The page size is
 that of the machine that created the file (4096 on amd64) and is stored in the meta pages. A page that needs more space
@@ -34,8 +35,8 @@ Example, the meta that transaction 1 leaves in a fresh file (root page 3, freeli
     edda0ced 02000000 00100000 00000000 0300000000000000 0000000000000000
     0200000000000000 0400000000000000 0100000000000000 0f4879511a354c26
 
-bbolt pages have no checksums. A flipped bit in a key or value goes undetected unless it breaks the key order. `check`
-detects flipped bits in headers, element tables and page references.
+Pages that bbolt has written have no checksums. There, a flipped bit in a key or value goes undetected unless it breaks
+the key order, and `check` detects flipped bits in headers, element tables and page references.
 """
 
 import struct
@@ -46,6 +47,8 @@ from mypy_extensions import mypyc_attr
 
 from quorate.errors import LocalDamageError
 from quorate.sched.thresholds import thresholds
+from quorate.storage.bolt.naming import describe_entry
+from quorate.storage.bolt.sums import SUM_SIZE, TAIL_SIZE, checksum, element_sum
 
 PAGE_SIZE: Final = 4096
 PAGE_HEADER_SIZE: Final = 16
@@ -69,7 +72,7 @@ MAX_DEPTH: Final = 64
 MIN_PAGE_SIZE: Final = 1024
 MAX_PAGE_SIZE: Final = 1 << 16
 
-HEAD_SIZE: Final = 272  # read first from a page: the header and 16 elements, enough for values of 256 bytes or more
+HEAD_SIZE: Final = 352  # read first from a page: the header and 16 elements with sums, enough for values of 256 bytes
 
 HEADER: Final = struct.Struct("<QHHI")
 BUCKET: Final = struct.Struct("<QQ")
@@ -156,9 +159,9 @@ class Pages:
         return self.view[start:end].tobytes()
 
     def head(self, pgid: int) -> bytes:
-        """Return a whole branch page, or the start of a leaf page that includes at least its element table.
+        """Return a whole branch page, or the start of a leaf page that includes at least its table and its sums.
 
-        The header and the element count are checked.
+        A branch is verified completely, and a leaf up to its first key.
         """
         size = self.page_size
         at = pgid * size
@@ -177,9 +180,24 @@ class Pages:
         table_end = PAGE_HEADER_SIZE + ELEMENT_SIZE * count_of(page)
         if table_end > size:
             raise self.fault(at + 10, f"page {pgid} has too many elements: {count_of(page)}")
-        if flags == BRANCH:
-            return self.read(at, at + size)
-        return page if table_end <= HEAD_SIZE else self.read(at, at + max(table_end, self.page_size))
+        first = table_end + gap_of(page)
+        if flags == BRANCH or not count_of(page):
+            page = self.read(at, at + size)
+        elif first > HEAD_SIZE:
+            page = self.read(at, at + min(size, max(first, self.page_size)))
+        if has_sums(page):
+            self._verify_head(page, pgid, first)
+        return page
+
+    def _verify_head(self, page: bytes, pgid: int, first: int) -> None:
+        """Verify a page up to the byte `first`, where its first key must begin, and the keys of a branch."""
+        at = pgid * self.page_size
+        if first > len(page) or checksum(page[: first - SUM_SIZE], 0) != int(read_u32_le(page, first - SUM_SIZE)):
+            raise self.fault(at, f"page {pgid}: checksum mismatch in its header or element table")
+        if is_branch(page) and count_of(page):
+            end = self._branch_key(page, at, count_of(page) - 1)[1]
+            if checksum(page[first:end], 0) != int(read_u32_le(page, first - TAIL_SIZE)):
+                raise self.fault(at + first, f"page {pgid}: checksum mismatch in the keys of a branch")
 
     def cached_head(self, pgid: int) -> bytes:
         """Like `head`, through the cache of branch pages. The cache is emptied when it is full."""
@@ -194,7 +212,7 @@ class Pages:
         return page
 
     def load(self, pgid: int) -> bytes:
-        """Return a branch or leaf page with its overflow pages, after checking its header and element count."""
+        """Return a branch or leaf page with its overflow pages, verified as by `head`."""
         page = self.head(pgid)
         at, size = pgid * self.page_size, (overflow_of(page) + 1) * self.page_size
         return page if len(page) == size else self.read(at, at + size)
@@ -212,6 +230,8 @@ class Pages:
             raise self.fault(base + 8, f"an inline bucket is not a leaf: flags {flags:#x}")
         if PAGE_HEADER_SIZE + ELEMENT_SIZE * count > len(page):
             raise self.fault(base + 10, f"an inline bucket has too many elements: {count}")
+        if count and gap_of(page):
+            raise self.fault(base + PAGE_HEADER_SIZE, "an inline bucket has a gap before its first key")
 
     def children(self, page: bytes, base: int) -> list[int]:
         """Return the child ids of a branch page, which is at byte `base`; there is at least one."""
@@ -275,7 +295,11 @@ class Pages:
 
 @mypyc_attr(acyclic=True)
 class Leaf:
-    """A leaf page of `size` bytes at byte `base` of the file. `head` is a copy of its start, with the element table."""
+    """A leaf page of `size` bytes at byte `base` of the file. `head` is a verified copy of its start.
+
+    `key`, `value`, `search` and the methods named `verify` check the sums. `read`, `share` and `compare` do not, so
+    their callers must.
+    """
 
     def __init__(self, pages: Pages, head: bytes, base: int, size: int) -> None:
         self.pages = pages
@@ -283,6 +307,7 @@ class Leaf:
         self.base = base
         self.size = size
         self.count = count_of(head)
+        self._keys_verified = self._verified = not self.count or not gap_of(head)  # or there is nothing to verify
 
     def flags(self, index: int) -> int:
         """Return the flags of an element."""
@@ -314,13 +339,61 @@ class Leaf:
 
     def key(self, index: int) -> bytes:
         """Return the key of an element."""
+        self.verify_keys()
         start, middle, _ = self.span(index)
         return self.read(start, middle)
 
     def value(self, index: int) -> bytes:
         """Return the value of an element."""
-        _, middle, end = self.span(index)
-        return self.read(middle, end)
+        start, middle, end = self.span(index)
+        value = self.read(middle, end)
+        if not self._verified:
+            self._check(index, self.read(start, middle), value)
+        return value
+
+    def shared_value(self, index: int) -> bytes | memoryview:
+        """Like `value`, without copying it; see `share`."""
+        start, middle, end = self.span(index)
+        value = self.share(middle, end)
+        if not self._verified:
+            self._check(index, self.read(start, middle), value)
+        return value
+
+    def verify(self, first: int, stop: int) -> None:
+        """Verify the keys and values of the elements first..stop-1."""
+        if self.size == self.pages.page_size:
+            self.verify_keys()
+        if not self._verified:
+            for index in range(first, stop):
+                self.shared_value(index)
+
+    def verify_keys(self) -> None:
+        """Verify all keys, once. In a page without overflow, that includes the values."""
+        if self._keys_verified:
+            return
+        first = PAGE_HEADER_SIZE + (ELEMENT_SIZE + SUM_SIZE) * self.count + TAIL_SIZE
+        is_single = self.size == self.pages.page_size
+        found = 0
+        if is_single:
+            found = checksum(self.share(first, self.span(self.count - 1)[2]), 0)
+        else:
+            for index in range(self.count):
+                start, middle, _ = self.span(index)
+                found = checksum(self.read(start, middle), found)
+        if found != int(read_u32_le(self.head, first - TAIL_SIZE)):
+            for index in range(self.count):
+                self.shared_value(index)  # names the element
+            raise self.pages.fault(self.base + first, f"page {self._pgid()}: checksum mismatch in its keys or values")
+        self._keys_verified, self._verified = True, is_single
+
+    def _check(self, index: int, key: bytes, value: bytes | memoryview) -> None:
+        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * self.count + SUM_SIZE * index
+        if element_sum(key, value) != int(read_u32_le(self.head, at)):
+            text = f"page {self._pgid()}: checksum mismatch in {describe_entry(key, value)}"
+            raise self.pages.fault(self.base + self.span(index)[0], text)
+
+    def _pgid(self) -> int:
+        return self.base // self.pages.page_size
 
     def share(self, start: int, end: int) -> bytes | memoryview:
         """Like `read`, without copying from the map. The result is valid until the page is reused."""
@@ -341,7 +414,10 @@ class Leaf:
         return len(self.head) == self.size and self.count > 0 and self.compare(self.count - 1, key) >= 0
 
     def search(self, key: bytes) -> tuple[int, bool]:
-        """Return the position of the first element whose key is not below `key`, and whether it has that key."""
+        """Return the position of the first element whose key is not below `key`, and whether it has that key.
+
+        If it has, the caller must verify that element. Otherwise all keys are verified, because one may hide the key.
+        """
         low = 0
         high = self.count
         while low < high:
@@ -353,6 +429,7 @@ class Leaf:
                 low = middle + 1
             else:
                 high = middle
+        self.verify_keys()
         return low, False
 
     def prefetch(self) -> None:
@@ -389,6 +466,23 @@ def is_branch(page: bytes) -> bool:
 def count_of(page: bytes) -> int:
     """Return the number of elements of a page."""
     return int(read_u32_le(page, 8)) >> 16
+
+
+def gap_of(page: bytes) -> int:
+    """Return the length of the sums after a page's table, or 0 if its first key begins there.
+
+    An empty page has no first key, so its zeros tell whether it has these sums.
+    """
+    count = count_of(page)
+    is_leaf = page[8] == LEAF
+    if count and int(read_u32_le(page, PAGE_HEADER_SIZE + 4 * is_leaf)) == ELEMENT_SIZE * count:
+        return 0
+    return SUM_SIZE * count + TAIL_SIZE if is_leaf else TAIL_SIZE
+
+
+def has_sums(page: bytes) -> bool:
+    """Return whether a page from `Pages.head` has checksums."""
+    return gap_of(page) > 0 if count_of(page) else page.count(0, PAGE_HEADER_SIZE) < len(page) - PAGE_HEADER_SIZE
 
 
 def overflow_of(page: bytes) -> int:

@@ -1,7 +1,7 @@
-"""Finds the pages that a state uses, to rebuild the freelist when a file is opened for writing.
+"""Finds the pages that a state uses, to rebuild the freelist when a file is opened for writing, or to verify them.
 
 Every branch and leaf page is visited, because only the page itself records its overflow pages and nested buckets.
-Headers, page references and bucket headers are checked on the way (CorruptError). Keys are not; see `check`.
+Headers, page references and bucket headers are checked on the way (CorruptError). Key order is not; see `check`.
 """
 
 from quorate.storage.bolt.freelist import FREE, USED, all_free
@@ -12,6 +12,7 @@ from quorate.storage.bolt.page import (
     Meta,
     Pages,
     count_of,
+    has_sums,
     is_branch,
     overflow_of,
     read_freelist,
@@ -23,13 +24,17 @@ class Reach:
     """An incremental traversal. When it has finished, `states` has one byte per page, FREE or USED, for `Freelist`.
 
     The pages that hold a persisted freelist count as used. Leaves are visited in key order, so the traversal can follow
-    another scan, and the file is read from the disk only once.
+    another scan, and the file is read from the disk only once. With `verifies`, all keys and values are compared with
+    their checksums too. It may run in any thread while the state is pinned.
     """
 
-    def __init__(self, pages: Pages, meta: Meta) -> None:
+    def __init__(self, pages: Pages, meta: Meta, verifies: bool = False) -> None:
         self.states: bytearray = all_free(meta.high_water)
         self.states[0] = self.states[1] = USED
         self.pairs = 0  # in the visited leaves
+        self.size = 0  # bytes of the visited pages
+        self.unprotected = 0  # bytes of those without checksums
+        self._verifies = verifies
         self._pages: Pages = pages
         self._stack: list[int] = [meta.root]
         if meta.freelist != NO_FREELIST:
@@ -44,11 +49,17 @@ class Reach:
             overflow = overflow_of(page)
             _use(pages, self.states, pgid, overflow + 1)
             limit -= overflow + 1
+            self.size += (overflow + 1) * pages.page_size
+            if not has_sums(page):
+                self.unprotected += (overflow + 1) * pages.page_size
             if is_branch(page):
                 stack += pages.children(page, pgid * pages.page_size)[::-1]
             else:
                 self.pairs += count_of(page)
-                _add_bucket_roots(pages.leaf(page, pgid), stack)
+                leaf = pages.leaf(page, pgid)
+                if self._verifies:
+                    leaf.verify(0, leaf.count)
+                _add_bucket_roots(leaf, stack)
         return bool(stack)
 
 

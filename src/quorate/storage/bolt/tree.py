@@ -46,14 +46,14 @@ class Tree:
         """
         leaf = self._leaf_of(key)
         index, found = leaf.search(key)
-        if not found or leaf.flags(index) & BUCKET_FLAG:
+        if not found:
             return None
         _, start, end = leaf.span(index)
         if file is not None and end - start >= thresholds().db_long_value_bytes:
             offset, length = leaf.base + start, end - start
             if 0 in file.cached(offset, length):
                 file.prefetch([(offset, length)])
-        return leaf.read(start, end)
+        return _plain_value(leaf, index)
 
     def get_many(self, keys: list[bytes], residency: Residency | None = None) -> list[bytes | None]:
         """Return the values of ascending keys, as `get` does. A key that follows the previous one needs no search.
@@ -72,16 +72,15 @@ class Tree:
                 if leaf is None or not leaf.copy_reaches(key):
                     leaf = self._leaf_of(key, residency)
                 index, found = leaf.search(key)
-            values.append(leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None)
+            values.append(_plain_value(leaf, index) if found else None)
         return values
 
     def bucket(self, name: bytes) -> Tree | None:
         """Return the bucket of that name within this one."""
         leaf = self._leaf_of(name)
         index, found = leaf.search(name)
-        if not found or not leaf.flags(index) & BUCKET_FLAG:
-            return None
-        return bucket_at(leaf, index)
+        leaf.verify_keys()
+        return bucket_at(leaf, index) if found and leaf.flags(index) & BUCKET_FLAG else None
 
     def buckets(self) -> Iterator[tuple[bytes, Tree]]:
         """Yield the buckets in this one, by name."""
@@ -176,10 +175,14 @@ class Tree:
         raise pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
 
 
+def _plain_value(leaf: Leaf, index: int) -> bytes | None:
+    value = leaf.value(index)  # also of a bucket, because this verifies the key
+    return None if leaf.flags(index) & BUCKET_FLAG else value
+
+
 def bucket_at(leaf: Leaf, index: int) -> Tree:
     """Return the bucket that is the value of an element."""
-    _, middle, end = leaf.span(index)
-    return open_bucket(leaf.pages, leaf.read(middle, end), leaf.base + middle)
+    return open_bucket(leaf.pages, leaf.value(index), leaf.base + leaf.span(index)[1])
 
 
 def open_bucket(pages: Pages, value: bytes, base: int) -> Tree:
@@ -309,9 +312,8 @@ class Scan:
         values: list[bytes] = []
         leaf.prefetch()
         for index in range(leaf.count):
-            start, middle, end = leaf.span(index)
-            keys.append(leaf.read(start, middle))
-            values.append(leaf.read(middle, end))
+            keys.append(leaf.key(index))
+            values.append(leaf.value(index))
         flags = [leaf.flags(each) for each in range(leaf.count)] if leaf.has_flags() else []
         self.base = leaf.base
         if self._start:
