@@ -4,7 +4,11 @@ import random
 from contextlib import closing
 from typing import Final
 
+from quorate.errors import CorruptError
+from quorate.interfaces import NullLog
 from quorate.sim.disk import SimDisk
+from quorate.storage.bolt.db import Db
+from quorate.storage.schema import KEY
 
 DATABASE: Final = "d/member/snap/db"
 _PAGE: Final = 4096
@@ -51,10 +55,24 @@ def value_of(key: bytes, flipped: bool = False) -> bytes:
 
 
 def flip_value(disk: SimDisk, key: bytes) -> bool:
-    """Flip a bit of a key's value in the database. Return False if the database does not have the key yet."""
-    content = disk.content(DATABASE)
-    disk.write(DATABASE, content.replace(value_of(key), value_of(key, flipped=True)))
-    return value_of(key) in content
+    """Store another value for a key, with valid checksums, as a wrong apply does. Return whether the key was there."""
+    scratch = SimDisk()
+    scratch.write("db", disk.content(DATABASE))
+    try:
+        db = Db.open(scratch, "db", NullLog())
+        with closing(db.begin_read()) as old:
+            tree = old.bucket(KEY)
+            rows = [row for row in tree.range(b"", None) if value_of(key) in row[1]] if tree else []
+    except CorruptError:
+        return False
+    if not rows:
+        return False
+    tx = db.begin_write()
+    for revision, record in rows:
+        tx.create_bucket(KEY).put(revision, record.replace(value_of(key), value_of(key, flipped=True)))
+    tx.prepare().write()
+    disk.write(DATABASE, scratch.content("db"))
+    return True
 
 
 def damage_database(disk: SimDisk, rng: random.Random) -> None:
