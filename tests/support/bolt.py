@@ -166,6 +166,33 @@ def sample_db(page_size: int = 1024, seed: int = 1) -> tuple[MemoryDisk, Db]:
     return disk, db
 
 
+def pages_in_use(content: bytes) -> list[int]:
+    """Return the IDs of the branch and leaf pages that the current state uses, without their overflow pages."""
+    db = open_bytes(content)
+    found, pgid = [], 2
+    while pgid < db.meta.high_water:
+        _, flags, _, overflow = struct.unpack_from("<QHHI", content, pgid * db.meta.page_size)
+        is_used = db.freelist.state[pgid] == 0
+        found += [pgid] * (is_used and flags in (1, 2))
+        pgid += 1 + overflow * is_used
+    return found
+
+
+def without_sums(content: bytes) -> bytes:
+    """Return a file as bbolt would have written it: the data of each page follows its element table."""
+    result, pages = bytearray(content), open_bytes(content).pages
+    for pgid in pages_in_use(content):
+        page = bytearray(pages.load(pgid))
+        flags, count = struct.unpack_from("<HH", page, 8)
+        positions = range(16 + 4 * (flags == 2), 16 + 16 * count, 16)
+        gap = struct.unpack_from("<I", page, positions[0])[0] - 16 * count if count else 11
+        for at in positions:
+            struct.pack_into("<I", page, at, struct.unpack_from("<I", page, at)[0] - gap)
+        del page[16 + 16 * count : 16 + 16 * count + gap]
+        result[pgid * pages.page_size : pgid * pages.page_size + len(page) + gap] = page + bytes(gap)
+    return bytes(result)
+
+
 def copy_of(db: Db, step: int) -> Db:
     disk = MemoryDisk()
     read = db.begin_read()

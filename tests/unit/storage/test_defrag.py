@@ -5,7 +5,7 @@ import gc
 import os
 import random
 import shutil
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from quorate.storage.defrag import RESERVED_BYTES, WRITEBACK_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.e2e.corruption.directories import bucket_flag
 from tests.support.backend import LOG, check, committed, dump, rev, start, view_of
+from tests.support.bolt import without_sums
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
 from tests.unit.storage.log_lines import Lines
@@ -426,6 +427,8 @@ def test_defrag_keeps_the_file_if_a_bucket_has_lost_its_flag() -> None:
     backend.put(b"other", b"k", b"v")
     committed(backend, loop)
     backend.close()
+    with closing(disk.open("d/db")) as file:
+        file.write_at(without_sums(disk.content("d/db")), 0)
     disk.flip("d/db", bucket_flag(disk.content("d/db"), b"other"))
     backend = Backend(loop, disk, "d/db", LOG)
     before = disk.content("d/db")

@@ -219,7 +219,13 @@ class Pages:
 
     def leaf(self, head: bytes, pgid: int) -> Leaf:
         """Return the leaf page whose `head` has been read."""
-        return Leaf(self, head, pgid * self.page_size, (overflow_of(head) + 1) * self.page_size)
+        return Leaf(
+            self,
+            head,
+            pgid * self.page_size,
+            (overflow_of(head) + 1) * self.page_size,
+            count_of(head) > 0 and gap_of(head) > 0,
+        )
 
     def check_inline(self, page: bytes, base: int) -> None:
         """Check the header of an inline page, which lies at byte `base` of the file."""
@@ -230,8 +236,6 @@ class Pages:
             raise self.fault(base + 8, f"an inline bucket is not a leaf: flags {flags:#x}")
         if PAGE_HEADER_SIZE + ELEMENT_SIZE * count > len(page):
             raise self.fault(base + 10, f"an inline bucket has too many elements: {count}")
-        if count and gap_of(page):
-            raise self.fault(base + PAGE_HEADER_SIZE, "an inline bucket has a gap before its first key")
 
     def children(self, page: bytes, base: int) -> list[int]:
         """Return the child ids of a branch page, which is at byte `base`; there is at least one."""
@@ -288,7 +292,7 @@ class Pages:
 
     def pair(self, page: bytes, base: int, index: int) -> tuple[int, int, int, int]:
         """Return flags, start of the key, start of the value and its end, within a whole leaf page."""
-        leaf = Leaf(self, page, base, len(page))
+        leaf = Leaf(self, page, base, len(page), False)
         start, middle, end = leaf.span(index)
         return leaf.flags(index), start, middle, end
 
@@ -301,13 +305,13 @@ class Leaf:
     their callers must.
     """
 
-    def __init__(self, pages: Pages, head: bytes, base: int, size: int) -> None:
+    def __init__(self, pages: Pages, head: bytes, base: int, size: int, is_protected: bool) -> None:
         self.pages = pages
         self.head = head
         self.base = base
         self.size = size
         self.count = count_of(head)
-        self._keys_verified = self._verified = not self.count or not gap_of(head)  # or there is nothing to verify
+        self._keys_verified = self._verified = not is_protected  # or there is nothing to verify
 
     def flags(self, index: int) -> int:
         """Return the flags of an element."""

@@ -148,7 +148,7 @@ class Tree:
 
     def inline_leaf(self) -> Leaf:
         """Return the only page of an inline bucket."""
-        return Leaf(self.pages, self.inline, self.base, len(self.inline))
+        return Leaf(self.pages, self.inline, self.base, len(self.inline), False)
 
     def _leaf_of(self, key: bytes | None, residency: Residency | None = None) -> Leaf:
         """Return the leaf page that covers the key (the last leaf for None)."""

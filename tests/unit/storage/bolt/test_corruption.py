@@ -1,6 +1,7 @@
 """Flipped bits and other corruption cause CorruptError or a finding of `check`, never another exception.
 
-bbolt pages have no checksums, so the tests allow undetectable corruption to change what is read in these places:
+The files have no checksums, as if bbolt had written them; `test_sums` covers those that do. So the tests allow
+undetectable corruption to change what is read in these places:
 
 - bytes of values, and of keys that stay in order;
 - the sizes of a page's last entry, which may grow into the zeros after it;
@@ -16,14 +17,23 @@ import pytest
 from quorate.errors import CorruptError
 from quorate.interfaces import NullLog
 from quorate.storage.bolt import Db, DenseCopy, Scan, Tree
-from tests.support.bolt import MemoryDisk, assert_clean, open_bytes, plain, plain_db, sample_db
+from tests.support.bolt import (
+    MemoryDisk,
+    assert_clean,
+    open_bytes,
+    pages_in_use,
+    plain,
+    plain_db,
+    sample_db,
+    without_sums,
+)
 
 PAGE = 1024
 
 
 def sample() -> bytes:
     _, db = sample_db(PAGE)
-    return bytes(db.pages.view[: db.size])
+    return without_sums(bytes(db.pages.view[: db.size]))
 
 
 def lookups(tree: Tree, found: list[object]) -> None:
@@ -86,17 +96,8 @@ def rewrite(content: bytes) -> None:
 
 def pages_by_type(content: bytes) -> dict[str, list[int]]:
     """Return the IDs of the branch pages and of the leaf pages that are in use."""
-    db = open_bytes(content)
-    found: dict[str, list[int]] = {"branch": [], "leaf": []}
-    assert db.freelist is not None
-    pgid = 2
-    while pgid < db.meta.high_water:
-        header = struct.unpack_from("<QHHI", content, pgid * PAGE)
-        if db.freelist.state[pgid] == 0:
-            found["branch" if header[1] == 1 else "leaf"].append(pgid)
-            pgid += header[3]
-        pgid += 1
-    return found
+    used = pages_in_use(content)
+    return {kind: [p for p in used if content[p * PAGE + 8] == flags] for kind, flags in (("branch", 1), ("leaf", 2))}
 
 
 def structure_size(content: bytes, pgid: int) -> int:
