@@ -144,8 +144,9 @@ crash: build .venv/.dev helm ## Kill, pause, partition and replace members under
 	  --$$run --steps $(STEPS) $(ARGS) $(if $(SEED),--seed $(SEED)) || exit 1; done
 
 CASES ?= 5000
-corruption: build .venv/.dev ## Start members on corrupt files: CASES=n, SEED=n
+corruption: build .venv/.dev ## Corrupt the files of stopped and running members: CASES=n, SEED=n, SERVERS=quorate,upstream
 	PYTHONPATH=src:. $(BIN)/python -m tests.e2e.corruption.cases --cases $(CASES) $(if $(SEED),--seed $(SEED))
+	$(MODULE) tests.e2e.corruption.clients --cases $(CASES) $(if $(SEED),--seed $(SEED)) $(if $(SERVERS),--servers $(SERVERS))
 
 migrations: build .venv/.dev .venv/real-3.4 .venv/oracle $(addprefix $(CACHE)/etcd-,3.5.9 3.5.37 3.6.17) ## Give old etcd clusters a past, and migrate them: SEED=7 or SEEDS=1..10, MINUTES=n; needs Go
 	$(MODULE) tests.compat.pasts --seeds $(or $(SEEDS),$(SEED),1..10) $(if $(MINUTES),--minutes $(MINUTES))

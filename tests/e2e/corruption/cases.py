@@ -10,16 +10,19 @@ starts a member on the result. The acceptable verdicts are:
                   the WAL restored everything
     shortened     the end of the WAL is lost, as after a crash before fsync, and the rest is a correct prefix.
                   `logged`: the member logs it. Otherwise the loss begins at a record and cannot be detected
-    unprotected   the data differs, but only in bytes that etcd's format does not protect: inside a value, a name or
-                  a lease. `hash diff`: HashKV differs from the intact member's, and so from the other members'.
+    unprotected   the data differs, but the database is upstream's, which has no checksums, and only bytes inside a
+                  value, a name or a lease have changed. `hash diff`: HashKV differs from the intact member's.
                   The other cases change the HASH of `snapshot status`. A wrong position or size of a name or value
                   counts only if `etcdutl verify` finds it
 
 Anything else is a failure: SILENT (the data differs for none of these reasons), BROKEN (an unexpected exception) or
 MISSED (the member refuses to start, but `etcdutl verify` finds nothing).
+
+The members run in this process. `clients` corrupts the database of real processes, also while they run.
 """
 
 import argparse
+import functools
 import random
 import sys
 import time
@@ -34,6 +37,7 @@ from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.verify import verify_directory
 from quorate.storage.wal_record import ENTRY, STATE
 from quorate.storage.wal_tail import record_at
+from tests.e2e.corruption.damage import CORRUPTIONS, IN_ENTRIES, PAGE, SECTOR, flip, truncate
 from tests.e2e.corruption.directories import (
     DB,
     REFUSALS,
@@ -42,65 +46,28 @@ from tests.e2e.corruption.directories import (
     Files,
     Outcome,
     base,
-    element_tables,
     intact_dump,
     key_rows,
     snapshot_file,
     start,
-    unprotected,
 )
+from tests.e2e.corruption.places import element_tables, unprotected
 from tests.support.fakes.memory import MemoryDisk
 
-PAGE = 4096
-SECTOR = 512
 REFUSED, CLEAN, SHORTENED, UNPROTECTED = "refused", "clean", "shortened", "unprotected"
 REPAIR_MESSAGES = {"repairing", "padded the WAL with empty entries up to the database index"}
 SILENT, BROKEN, MISSED = "SILENT", "BROKEN", "MISSED"
 BAD = (SILENT, BROKEN, MISSED)
-Corruption = Callable[[random.Random, bytes, int], bytes]
-
-
-def flip(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Flip one, two or eight random bits."""
-    out = bytearray(content)
-    for _ in range(rng.choice([1, 1, 1, 2, 8])):
-        out[rng.randrange(len(out))] ^= 1 << rng.randrange(8)
-    return bytes(out)
-
-
-def truncate(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Truncate at a random offset, or at a page or sector boundary."""
-    length = rng.randrange(len(content))
-    return content[: length // unit * unit if rng.randrange(2) else length]
-
-
-def swap(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Swap two random pages or sectors."""
-    count = len(content) // unit
-    if count < 2:
-        return flip(rng, content, unit)
-    first, second = sorted(rng.sample(range(count), 2))
-    a, b = first * unit, second * unit
-    return b"".join(
-        [content[:a], content[b : b + unit], content[a + unit : b], content[a : a + unit], content[b + unit :]]
-    )
-
-
-def blank(rng: random.Random, content: bytes, unit: int) -> bytes:
-    """Fill a random page or sector with zeros."""
-    at = rng.randrange(max(len(content) // unit, 1)) * unit
-    return content[:at] + bytes(min(unit, len(content) - at)) + content[at + unit :]
-
-
-CORRUPTIONS: list[Corruption] = [flip, flip, truncate, swap, blank]
 # For each file type, the kinds of data directory that contain such a file.
 KINDS = {
     "db": ["young", "old", "upstream"],
     "wal": ["young", "old", "upstream"],
     "snap": ["old", "upstream"],
     "snap.db": ["received"],
+    "snapshot": ["old", "upstream"],
+    "unsigned snapshot": ["old", "upstream"],
 }
-TARGETS = ("db", "wal", "snap", "snap.db", "snapshot", "unsigned snapshot")
+TARGETS = tuple(KINDS)
 
 
 class Case:
@@ -109,7 +76,9 @@ class Case:
     def __init__(self, seed: int, target: str) -> None:
         self.rng = random.Random(f"{seed} {target}")
         self.target = target
-        self.corruption = self.rng.choice(CORRUPTIONS)
+        self.kind = self.rng.choice(KINDS[target])
+        self.is_protected = self.kind != "upstream" and target not in ("wal", "snap")  # a database with checksums
+        self.corruption = self.rng.choice(CORRUPTIONS + IN_ENTRIES if self.is_protected else CORRUPTIONS)
         self.verdict = ""
         self.hash_differs = False
         self.repair_logged = False
@@ -127,14 +96,13 @@ class Case:
         return self
 
     def _directory(self) -> None:
-        kind = self.rng.choice(KINDS[self.target])
-        files = dict(base(kind))
+        files = dict(base(self.kind))
         ends = {"db": DB, "wal": ".wal", "snap": ".snap", "snap.db": ".snap.db"}
         path = self.rng.choice(sorted(name for name in files if name.endswith(ends[self.target])))
         unit = PAGE if self.target in ("db", "snap.db") else SECTOR
         intact = files[path]
         files[path] = self.corruption(self.rng, intact, unit)
-        self._classify(start(files), intact_dump(kind), files, path, intact)
+        self._classify(start(files), intact_dump(self.kind), files, path, intact)
 
     def _classify(self, outcome: Outcome, wanted: Dump, files: Files, path: str, intact: bytes) -> None:
         self.text = outcome.refused or outcome.broken or "; ".join(outcome.warnings)
@@ -169,7 +137,7 @@ class Case:
 
     def _only_unprotected_bytes_matter(self, wanted: Dump, files: Files, path: str, intact: bytes) -> bool:
         """Return whether the data differs only because of bit flips in bytes that etcd's file format cannot verify."""
-        if self.corruption is not flip:
+        if self.is_protected or self.corruption is not flip:
             return False
         flipped = {at for at, (new, old) in enumerate(zip(files[path], intact, strict=True)) if new != old}
 
@@ -185,12 +153,12 @@ class Case:
         return bool(without.refused) or without.dump == wanted
 
     def _snapshot(self) -> None:
-        intact = snapshot_file()
+        intact = snapshot_file(self.kind)
         signed = self.target == "snapshot"
         if not signed:
             intact = intact[:-32]
         corrupted = self.corruption(self.rng, intact, PAGE)
-        wanted = _restored(intact, signed)
+        wanted = _restored_intact(intact, signed)
         outcome = _restored(corrupted, signed)
         self.text = outcome.refused or outcome.broken
         if outcome.broken:
@@ -199,7 +167,7 @@ class Case:
             self.verdict = REFUSED
         elif outcome.dump == wanted.dump:
             self.verdict = CLEAN
-        elif signed or self.corruption is not flip or not _only_unprotected(corrupted, intact):
+        elif signed or self.is_protected or self.corruption is not flip or not _only_unprotected(corrupted, intact):
             self.verdict = SILENT
         else:
             self.verdict = UNPROTECTED
@@ -223,15 +191,8 @@ def _only_unprotected(corrupted: bytes, intact: bytes) -> bool:
     return any(at in unchecked for at, (new, old) in enumerate(zip(corrupted, intact, strict=True)) if new != old)
 
 
-_intact_outcomes: dict[bool, Outcome] = {}
-
-
 def _restored(content: bytes, signed: bool) -> Outcome:
     """Restore a snapshot file, and start a member on the restored directory."""
-    original = snapshot_file()
-    is_intact = content == (original if signed else original[:-32])
-    if is_intact and signed in _intact_outcomes:
-        return _intact_outcomes[signed]
     disk = MemoryDisk({"snap.db": content})
     url = "http://127.0.0.1:2380"
     options = RestoreOptions("snap.db", "m1", "d", "", f"m1={url}", peer_urls=[url], skip_hash_check=not signed)
@@ -241,10 +202,10 @@ def _restored(content: bytes, signed: bool) -> Outcome:
         return Outcome(refused=f"{type(error).__name__}: {error}")
     except Exception as error:
         return Outcome(broken=f"{type(error).__name__}: {error}")
-    outcome = start({name: data for name, data in disk.contents().items() if name.startswith("d/")})
-    if is_intact:
-        _intact_outcomes[signed] = outcome
-    return outcome
+    return start({name: data for name, data in disk.contents().items() if name.startswith("d/")})
+
+
+_restored_intact = functools.cache(_restored)
 
 
 def _hash_of(dump: Dump) -> int:
@@ -256,7 +217,7 @@ def run(cases: int, seed: int, report: Callable[[Case, int], None]) -> dict[str,
     """Run `cases` corruption cases, and return the count of each verdict by file type and kind of corruption."""
     found: dict[str, Counter[str]] = {}
     for number in range(cases):
-        case = Case(seed + number, TARGETS[number % len(TARGETS)]).run()
+        case = Case(seed + number, TARGETS[(seed + number) % len(TARGETS)]).run()
         counts = found.setdefault(case.name, Counter())
         counts[case.verdict] += 1
         if case.hash_differs:

@@ -1,27 +1,23 @@
 """Helpers for the file corruption tests.
 
-They build intact data directories, start a member on a directory to dump its state, and find the bytes of a database
-file in which corruption cannot be detected.
+They build intact data directories, and start a member on a directory to dump its state.
 
 Upstream etcd writes different files each time, so its directory is recorded; otherwise a seed would not repeat a case.
 Run this module to record it again.
 """
 
 import functools
+import hashlib
 import io
 import random
 import tarfile
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
 
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError
-from quorate.interfaces import Log, NullLog
-from quorate.mvcc.revision import is_tombstone, main_of
+from quorate.interfaces import Log
 from quorate.ops.offline.files import BackupError
-from quorate.ops.offline.records import RecordCheck
 from quorate.proto.rpc_pb2 import (
     AlarmRequest,
     AuthRoleAddRequest,
@@ -35,11 +31,9 @@ from quorate.proto.rpc_pb2 import (
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, AUTH_ROLE_ADD, AUTH_USER_ADD, COMPACTION, DELETE_RANGE, PUT, TXN
 from quorate.storage import schema
-from quorate.storage.bolt.db import Db
-from quorate.storage.bolt.freelist import FREE
-from quorate.storage.bolt.page import ELEMENT_SIZE, LEAF, MAGIC, PAGE_HEADER_SIZE, count_of
-from quorate.storage.bolt.reach import Reach
+from quorate.storage.bolt.page import MAGIC
 from tests.compat.interchange.visible import Client
+from tests.e2e.corruption.places import elements, open_database
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.node import Answer, Node
@@ -182,7 +176,7 @@ def base(kind: str) -> Files:
         index = int(newest[-21:-5], 16)
         files[f"{SNAP}{index:016x}.snap.db"] = files[DB]
         files[DB] = early[DB]
-    return {name: _trim_database(content) for name, content in files.items() if not name.endswith(".tmp")}
+    return {name: trim_database(content) for name, content in files.items() if not name.endswith(".tmp")}
 
 
 def _upstream_files() -> Files:
@@ -195,12 +189,17 @@ def _upstream_files() -> Files:
             client.write_history(1)
             client.write_history(2)
         member.kill()
-        root = Path(member.data_dir)
-        found = {f"d/{path.relative_to(root)}": path.read_bytes() for path in root.rglob("*") if path.is_file()}
+        return files_of(member)
     finally:
         member.close()
+
+
+def files_of(member: Member) -> Files:
+    """Return the files of a stopped member, without their preallocated space."""
+    root = Path(member.data_dir)
+    found = {f"d/{path.relative_to(root)}": path.read_bytes() for path in root.rglob("*") if path.is_file()}
     return {
-        name: _trim_database(_trim_wal(name, content)) for name, content in found.items() if not name.endswith(".tmp")
+        name: trim_database(_trim_wal(name, content)) for name, content in found.items() if not name.endswith(".tmp")
     }
 
 
@@ -217,12 +216,11 @@ def _trim_wal(name: str, content: bytes) -> bytes:
     return content.rstrip(b"\0") + bytes(3 * 512) if name.endswith(".wal") else content
 
 
-def _trim_database(content: bytes) -> bytes:
+def trim_database(content: bytes) -> bytes:
     """Drop the unused space at the end of a database file, so that corruption hits pages with data."""
     if content[16:20] != MAGIC.to_bytes(4, "little"):
         return content
-    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    return content[: db.size]
+    return content[: open_database(content).size]
 
 
 @functools.cache
@@ -233,89 +231,15 @@ def intact_dump(kind: str) -> Dump:
 
 
 @functools.cache
-def snapshot_file() -> bytes:
+def snapshot_file(kind: str) -> bytes:
     """Return a snapshot file in the format of `etcdctl snapshot save`."""
-    import hashlib
-
-    db = Db.open(MemoryDisk({"db": base("old")[DB]}), "db", NullLog(), read_only=True)
-    content = b"".join(db.begin_read().stream())
+    content = b"".join(open_database(base(kind)[DB]).begin_read().stream())
     return content + hashlib.sha256(content).digest()
-
-
-def unprotected(content: bytes) -> set[int]:
-    """Return the offsets in a database file at which corruption cannot be detected.
-
-    These are the values in leaf pages, and the keys that are not revisions. Up to the compaction revision, they also
-    include the sub revision of each key, and the whole key of a tombstone.
-    """
-    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    compacted = RecordCheck.of(db.begin_read()).compacted
-    found: set[int] = set()
-    for each in _elements(db):
-        first = each.key
-        if each.is_revision:
-            key = content[each.key : each.value]
-            first = each.value if main_of(key) > compacted else each.key if is_tombstone(key) else each.key + 9
-        found.update(range(first, each.value if each.is_bucket else each.end))
-    return found
-
-
-def element_tables(content: bytes) -> set[int]:
-    """Return the offsets of the positions and sizes of all keys and values. Of these, a member checks only bounds."""
-    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    return {at for each in _elements(db) for at in range(each.at + 4, each.at + ELEMENT_SIZE)}
 
 
 def bucket_flag(content: bytes, name: bytes) -> int:
     """Return the offset of the byte that marks this name as a bucket."""
-    db = Db.open(MemoryDisk({"db": content}), "db", NullLog(), read_only=True)
-    return next(each.at for each in _elements(db) if each.is_bucket and content[each.key : each.value] == name)
-
-
-class _Element(NamedTuple):
-    """An element of a leaf page, with the file offsets of itself, its key, its value and the value's end."""
-
-    at: int
-    key: int
-    value: int
-    end: int
-    is_bucket: bool
-    is_revision: bool
-
-
-def _elements(db: Db) -> Iterator[_Element]:
-    """Yield the elements of the leaf pages in use, including those of inline buckets."""
-    pages = [(pgid * db.pages.page_size, db.pages.load(pgid), _holds_revisions(db, pgid)) for pgid in _leaves(db)]
-    for at, page, revisions in pages:
-        for index in range(count_of(page)):
-            flags, key, value, end = db.pages.pair(page, at, index)
-            element, is_bucket = at + PAGE_HEADER_SIZE + ELEMENT_SIZE * index, bool(flags & 1)
-            yield _Element(element, at + key, at + value, at + end, is_bucket, revisions and not is_bucket)
-            if is_bucket and end - value > 16:
-                pages.append((at + value + 16, page[value + 16 : end], False))
-
-
-def _leaves(db: Db) -> list[int]:
-    """Return the leaf pages in use."""
-    reach = Reach(db.pages, db.meta)
-    reach.step(db.meta.high_water)
-    states = reach.states
-    found, after = [], 0
-    for pgid in range(2, db.meta.high_water):
-        if states[pgid] != FREE and pgid >= after:
-            page = db.pages.load(pgid)
-            after = pgid + 1 + (page[12] | page[13] << 8)
-            if page[8] == LEAF:
-                found.append(pgid)
-    return found
-
-
-def _holds_revisions(db: Db, pgid: int) -> bool:
-    page = db.pages.load(pgid)
-    if not page[10] | page[11] << 8:
-        return False
-    _, start_at, middle, _ = db.pages.pair(page, 0, 0)
-    return middle - start_at in (17, 18) and main_of(page[start_at:middle]) < 1 << 32
+    return next(each.at for each in elements(content) if each.is_bucket and content[each.key : each.value] == name)
 
 
 if __name__ == "__main__":

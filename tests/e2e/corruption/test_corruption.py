@@ -10,17 +10,16 @@ from quorate.storage import schema
 from tests.e2e.corruption.cases import (
     BAD,
     CLEAN,
-    CORRUPTIONS,
-    PAGE,
     REFUSED,
-    SECTOR,
     SHORTENED,
     TARGETS,
     UNPROTECTED,
     Case,
     run,
 )
+from tests.e2e.corruption.damage import CORRUPTIONS, PAGE, SECTOR
 from tests.e2e.corruption.directories import DB, Files, base, bucket_flag, intact_dump, start
+from tests.support.bolt import without_sums
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.node import Node
 
@@ -81,12 +80,17 @@ def test_refusal_counts_as_damage_and_changes_no_data(kind: str) -> None:
 
 @pytest.mark.parametrize("name", schema.BUCKETS, ids=bytes.decode)
 @pytest.mark.parametrize(("kind", "suffix"), [("old", "/db"), ("received", ".snap.db")])
-def test_a_bucket_that_has_lost_its_flag_is_refused_as_damage(kind: str, suffix: str, name: bytes) -> None:
+@pytest.mark.parametrize("has_sums", [True, False], ids=["protected", "unprotected"])
+def test_a_bucket_that_has_lost_its_flag_is_refused_as_damage(
+    has_sums: bool, kind: str, suffix: str, name: bytes
+) -> None:
     files = dict(base(kind))
     (path,) = [each for each in files if each.endswith(suffix)]
+    if not has_sums:
+        files[path] = without_sums(files[path])
     at = bucket_flag(files[path], name)
     files[path] = files[path][:at] + b"\0" + files[path][at + 1 :]
-    with pytest.raises(CorruptError, match="is not a bucket") as caught:
+    with pytest.raises(CorruptError, match="checksum mismatch" if has_sums else "is not a bucket") as caught:
         Node(disk := MemoryDisk(files))
     assert is_damage(caught.value)
     assert overwritten(files, disk) == []
