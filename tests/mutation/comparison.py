@@ -115,9 +115,9 @@ COMPARISON: Final = (
         _COMPARER, " and reports[first].only_restarted", "",
     ),
     one_edit(
-        "quorum-without-autopilot", "A member that cannot ask for a comparison may be left out.",
-        _test("lacks_autopilot"),
-        _COMPARER, " and reports[each].enabled", "",
+        "quorum-with-old-member", "A member that cannot ask for a comparison may be left out.",
+        _test("never_asks"),
+        _COMPARER, " and (reports[each].compares or reports[each].enabled)", "",
     ),
     one_edit(
         "quorum-despite-difference", "A comparison ends at a quorum although it has seen a difference.",
@@ -145,7 +145,7 @@ COMPARISON: Final = (
         _COMPARER, "self._interruptions += 1", "pass",
     ),
     one_edit(
-        "large-upstream-hashes", "Autopilot stalls a large upstream member.",
+        "large-upstream-hashes", "A comparison stalls a large upstream member.",
         _processes("large_upstream"),
         "server/autopilot/hashing.py", "return is_quorate or", "return True or",
     ),

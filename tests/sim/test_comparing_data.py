@@ -6,6 +6,7 @@ from quorate.base.units import SECOND
 from quorate.proto.rpc_pb2 import CompactionRequest, PutRequest
 from quorate.server.autopilot import comparer, data_status, recheck
 from quorate.server.autopilot.hashing import Hashing
+from quorate.server.autopilot.poll import Poller
 from quorate.server.history.quarantine import DIVERGED
 from quorate.server.shared.entry import COMPACTION, PUT
 from quorate.sim.disk_loss import files
@@ -29,9 +30,9 @@ def asked(monkeypatch):
     return found
 
 
-def quiet_cluster(members=3):
+def quiet_cluster(members=3, autopilot=True):
     """Return a cluster without writes, in which a restart needs no snapshot, and its machines, the leader first."""
-    run, *machines = whole_cluster(members)
+    run, *machines = whole_cluster(members, autopilot)
     run._write = lambda _: b""
     sleep(run, 5)
     return run, *machines
@@ -67,9 +68,14 @@ def treat_as_large_upstream(monkeypatch, *machines):
         monkeypatch.setattr(module, "may_hash", lambda _, member_id: member_id not in ids)
 
 
-@pytest.mark.parametrize("members", [2, 3, 5])
-def test_restart_makes_only_a_quorum_hash_in_turn(asked, members):
-    run, leader, *followers = quiet_cluster(members)
+def stop_comparing(leader):
+    """Make a leader send no polls, like upstream etcd."""
+    leader.server.autopilot._poller.begin = lambda *_: None
+
+
+@pytest.mark.parametrize(("members", "autopilot"), [(2, True), (3, True), (5, True), (3, False)])
+def test_restart_makes_only_a_quorum_hash_in_turn(asked, members, autopilot):
+    run, leader, *followers = quiet_cluster(members, autopilot)
     for follower in followers[:2]:
         asked.clear()
         restart(follower)
@@ -100,8 +106,19 @@ def test_restart_of_the_leader_exposes_a_damaged_successor(members):
     assert status_of(restarted) == ""
 
 
-def test_damaged_leader_is_exposed_by_its_own_restart():
-    run, leader, *followers = quiet_cluster()
+def test_single_member_runs_no_rounds(monkeypatch):
+    run, member = quiet_cluster(1, autopilot=False)
+    rounds = []
+    monkeypatch.setattr(Poller, "begin", lambda *arguments: rounds.append(arguments))
+    restart(member)
+    sleep(run, 10)
+    assert member.server.raft.leading
+    assert not rounds
+
+
+@pytest.mark.parametrize("autopilot", [False, True])
+def test_damaged_leader_is_exposed_by_its_own_restart(autopilot):
+    run, leader, *followers = quiet_cluster(3, autopilot)
     flip(run, leader)
     eventually(run, lambda: status_of(leader) == DIVERGED)
     assert not any(map(status_of, followers))
@@ -139,9 +156,16 @@ def test_all_hash_after_a_snapshot(asked):
     assert len(asked) == 3
 
 
-def test_all_hash_if_a_member_lacks_autopilot():
+def test_all_hash_if_a_member_of_an_earlier_release_never_asks(monkeypatch):
     run, leader, restarted, other = quiet_cluster()
-    other.server.config.autopilot = False
+    report = other.server.autopilot.agent.report
+
+    def old_report():
+        made = report()
+        made.enabled = made.compares = made.wants_comparison = False
+        return made
+
+    monkeypatch.setattr(other.server.autopilot.agent, "report", old_report)
     flip_while_running(run, other)
     restart(restarted)
     eventually(run, leader.server.autopilot.comparer.dispute)
@@ -247,7 +271,8 @@ def correct_value(run, leader):
 @pytest.mark.parametrize("leader_compares", [False, True])
 def test_diverged_member_returns_by_stored_hashes_among_large_upstream_members(monkeypatch, leader_compares):
     run, leader, victim, other = diverged_cluster()
-    leader.server.autopilot.enabled = leader_compares
+    if not leader_compares:
+        stop_comparing(leader)
     treat_as_large_upstream(monkeypatch, leader, other)
     monkeypatch.setattr(recheck, "RETRY_NS", SECOND)
     for _ in range(8):
@@ -267,7 +292,7 @@ def test_stored_hash_from_before_the_damage_does_not_end_a_divergence():
     flip_while_running(run, victim)
     other.server.autopilot.agent.status._due_ns = 0  # its daily comparison; a restart would leave the victim out
     eventually(run, lambda: status_of(victim) == DIVERGED)
-    leader.server.autopilot.enabled = False
+    stop_comparing(leader)
     sleep(run, 30)
     assert status_of(victim) == DIVERGED
     victim.volume.evidence = False

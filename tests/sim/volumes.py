@@ -7,11 +7,12 @@ from quorate.sim.disk_loss.volume_run import VolumeRun
 from quorate.sim.network import LinkFaults
 
 
-def whole_cluster(members=3):
+def whole_cluster(members=3, autopilot=True):
     """Return a cluster under a light load, and its machines with the leader first. Laggards need snapshots."""
     plan = LossPlan(1, members)
     plan.faults, plan.calm, plan.one_volume, plan.links = [], True, True, LinkFaults()
     plan.snapshot_count, plan.catchup_entries, plan.batch_interval_ns = 5, 2, SECOND // 10
+    plan.with_autopilot = autopilot
     run = VolumeRun(plan)
     run.run()
     return run, *sorted(run.machines, key=lambda machine: not machine.server.raft.leading)

@@ -110,13 +110,17 @@ class Cluster:
         return [member for member in self.members if member.process is not None]
 
     def join(self, kind: str, *flags: str) -> Member:
-        """Run `member add`, and start the new member with --initial-cluster-state=existing."""
+        """Run `member add`, and start the new member."""
+        return self.add(kind, *flags).start()
+
+    def add(self, kind: str, *flags: str) -> Member:
+        """Run `member add`, and return the new member, which has --initial-cluster-state=existing."""
         member = self._make(kind)
         self.retry(self.running()[0], "member", "add", member.name, f"--peer-urls={member.peer_url}", *flags)
         self.members.append(member)
         member.initial_cluster = self.initial_cluster()
         member.initial_cluster_state = "existing"
-        return member.start()
+        return member
 
     def leave(self, member: Member) -> None:
         """Run `member remove`, and wait until the remaining members have a leader."""

@@ -30,7 +30,7 @@ _READS: Final[dict[bytes, Callable[[bytes], bool]]] = {
     b"/etcdserverpb.KV/Txn": lambda raw: is_serializable(pb.TxnRequest.FromString(raw)),
     b"/etcdserverpb.Cluster/MemberList": lambda raw: not pb.MemberListRequest.FromString(raw).linearizable,
 }
-"""By path: whether a request is serializable."""
+"""By path: whether a request is serializable. NO_QUORUM serves those too."""
 
 _STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 _QUORATE: Final = b"/quorate."  # Quorate's own services only report local state
@@ -48,15 +48,13 @@ _SERVED: Final[dict[int, list[bytes]]] = {
 }  # fmt: skip
 """By state: the prefixes of the paths that are served."""
 
-_SERVES_READS: Final = (NO_QUORUM, DIVERGED)  # these states also serve the serializable `_READS`
-
 
 def is_served(value: int, path: bytes, raw: bytes | None) -> bool:
     """Return whether a state allows a call. `raw` is its request, or None if that has not arrived yet."""
     if value not in _SERVED or any(path.startswith(prefix) for prefix in _SERVED[value]):
         return True
     try:
-        return value in _SERVES_READS and path in _READS and (raw is None or _READS[path](raw))
+        return value == NO_QUORUM and path in _READS and (raw is None or _READS[path](raw))
     except DecodeError:
         return False
 

@@ -1,4 +1,4 @@
-"""Decides whether members have the same keys, as a pure state machine, for autopilot and the initial check.
+"""Decides whether members have the same keys, as a pure state machine, for the leader and the initial check.
 
     evidence about two members, in one attempt                              result
     ----------------------------------------------------------------------  ---------

@@ -3,7 +3,7 @@
 Reading order:
 
     core           builds the `Server` from its components; start, tick and shutdown
-    autopilot      automatic defragmentation, compaction at the quota, disarming and promotion
+    autopilot      the comparison of data; automatic defragmentation, compaction, disarming and promotion
     shared         configuration, `ServerComponents`, the formats of entries and responses, the `Transport` interface
     consensus      drives Raft: proposals, the WAL, read indexes, snapshots, leadership transfer
     apply          applies committed entries to the state machine

@@ -14,6 +14,7 @@ from tests.e2e.crash.writers import Client
 from tests.support.cluster import cluster
 from tests.support.oracle import QUORATE, run
 from tests.support.ports import free_port
+from tests.support.tamper import change_stored_value
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -155,8 +156,7 @@ def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
         healthy, victim, _ = members.start().members
         members.puts(victim, ["data"], "balance=1000")
         victim.stop()
-        database = Path(victim.data_dir, "member/snap/db")
-        database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
+        change_stored_value(victim.data_dir, b"data", b"balance=9000")
         wait_for_reason(victim.start(wait=False), "its keys differ from those of a quorum")
         until(lambda: not runs_backup_agent(victim), 40, victim.log_tail)
         assert runs_backup_agent(healthy)
@@ -170,8 +170,8 @@ def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
         for _ in range(5):
             members.puts(healthy, [f"k{number}" for number in range(30)])
         wait_for_reason(victim.start(wait=False), "its keys differ")  # although it now needs a snapshot
-        assert "balance=9000" in members.ctl(victim, "get", "data", "--consistency=s")
         members.ctl(victim, "snapshot", "save", f"{victim.owned}/saved.db")
+        assert "balance=9000" in run(*QUORATE, "export", "--all-keys", f"--from={victim.owned}/saved.db").stdout
         victim.kill()  # a person has decided
         shutil.rmtree(victim.data_dir)
         victim.start(wait=False)

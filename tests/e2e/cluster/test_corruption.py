@@ -1,43 +1,23 @@
-"""etcd's corruption checks and autopilot's comparison on real processes, also in mixed clusters."""
+"""etcd's corruption checks and the members' own comparison on real processes, also in mixed clusters."""
 
 from contextlib import closing
 
+import grpc
 import pytest
 
 from quorate.base.comparison import UPSTREAM_HASH_BYTES
-from quorate.interfaces import NullLog
-from quorate.proto.kv_pb2 import KeyValue
-from quorate.runtime.disk import OsDisk
-from quorate.storage.backend import Backend, BackendOptions
-from quorate.storage.schema import KEY
+from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.automatic import automatic, readiness, wait_for_reason, wait_until_ready
-from tests.support.cluster import Cluster, CommandError, cluster, metric_sum
-from tests.support.fakes.loop import member_loop
-from tests.support.oracle import Member
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, metric_sum
+from tests.support.oracle import Member, run, upstream_binary
+from tests.support.rpc import Client
+from tests.support.tamper import change_stored_value
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
 INITIAL_CHECK = "--feature-gates=InitialCorruptCheck=true"
 PERIODIC_CHECK = "--corrupt-check-time=1s"
-
-
-def tamper(member: Member, key: bytes) -> None:
-    """Change the value of a key in a stopped member's database."""
-    loop = member_loop()
-    backend = Backend(loop, OsDisk(), f"{member.data_dir}/member/snap/db", NullLog(), BackendOptions())
-    changed = 0
-    for revision, record in backend.range(KEY, b"", b"\xff" * 18):
-        pair = KeyValue.FromString(record)
-        if pair.key == key:
-            pair.value = b"tampered"
-            backend.put(KEY, revision, pair.SerializeToString())
-            changed += 1
-    assert changed == 1
-    done: list[bool] = []
-    backend.commit(lambda: done.append(True))
-    loop.run_until(lambda: bool(done))
-    backend.close()
 
 
 @pytest.mark.tier("release")
@@ -50,7 +30,7 @@ def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> Non
         corrupted.start()
         assert "initial corruption checking passed; no corruption" in corrupted.log_tail(100_000)
         corrupted.stop()
-        tamper(corrupted, b"k7")
+        change_stored_value(corrupted.data_dir, b"k7")
         with pytest.raises(RuntimeError, match="found data inconsistency with peers"):
             corrupted.start()
         corrupted.stop()
@@ -71,22 +51,71 @@ def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> Non
 
 
 def mixed_cluster(*flags: str) -> closing[Cluster]:
-    """Return two members with autopilot and an upstream one, which have not started."""
-    made = Cluster(["quorate", "quorate", "upstream"], ["--unsafe-no-fsync", *flags])
-    for member in made.members[:2]:
-        member.flags.append("--autopilot")
-    return closing(made)
+    """Return two Quorate members and an upstream one, which have not started."""
+    return closing(Cluster(["quorate", "quorate", "upstream"], ["--unsafe-no-fsync", *flags]))
 
 
 def diverge(made: Cluster, member: Member) -> None:
     made.puts(member, ["data", "more"])
     member.stop()
-    tamper(member, b"data")
+    change_stored_value(member.data_dir, b"data")
     wait_for_reason(member.start(wait=False), "its keys differ from those of a quorum")
 
 
 def hashes(member: Member) -> float:
     return metric_sum(member, "etcd_mvcc_hash_rev_duration_seconds_count")
+
+
+def test_diverged_member_refuses_keys_without_autopilot() -> None:
+    with mixed_cluster() as made:
+        healthy, diverged, _ = made.start().members
+        made.move_leader(healthy)
+        diverge(made, diverged)
+        read = pb.RangeRequest(key=b"data", serializable=True)
+        for method, request in ("KV/Range", read), ("KV/Txn", pb.TxnRequest(success=[{"request_range": read}])):
+            with Client(diverged.endpoint) as client, pytest.raises(grpc.RpcError, match="Resolve diverged data"):
+                client.call(method, request)
+        made.ctl(diverged, "snapshot", "save", f"{diverged.owned}/saved.db")
+        assert made.call(healthy, "KV/Range", read).kvs[0].value == b"x"
+        assert "autopilot action" not in healthy.log()
+
+
+def test_two_members_that_differ_both_serve_and_a_third_does_not_decide() -> None:
+    with cluster(["quorate", "quorate"], [NO_RECONFIG_CHECK]) as made:
+        healthy, changed = made.members
+        made.puts(changed, ["data"])
+        until(lambda: "compared the members' data" in healthy.log() + changed.log())
+        changed.stop()
+        change_stored_value(changed.data_dir, b"data")
+        changed.start()
+        until(lambda: "data-differs" in healthy.log() + changed.log(), 40)
+        new = made.add("quorate").start(wait=False)
+        wait_for_reason(new, "it is new, and the keys of")
+        assert readiness(healthy) == readiness(changed) == "ok\n"
+
+
+def test_new_member_serves_as_soon_as_it_is_ready_under_an_upstream_leader() -> None:
+    with cluster(["upstream"], [NO_RECONFIG_CHECK]) as made:
+        new = made.add("quorate").start(wait=False)
+        new.wait_for_log("ready to serve client requests")
+        assert "not compared" not in readiness(new)
+
+
+def test_empty_founder_of_a_restored_cluster_stops_serving() -> None:
+    with cluster(["upstream"]) as source, closing(Cluster(["quorate"] * 3)) as made:
+        first, second, empty = made.members
+        source.puts(source.members[0], ["data"])
+        source.ctl(source.members[0], "snapshot", "save", snapshot := f"{first.owned}/saved.db")
+        for each in (first, second):
+            flags = f"--name={each.name}", f"--data-dir={each.data_dir}", f"--initial-cluster={each.initial_cluster}"
+            url = f"--initial-advertise-peer-urls={each.peer_url}"
+            assert run(upstream_binary("etcdutl"), "snapshot", "restore", snapshot, url, *flags).returncode == 0
+        empty.start(wait=False)
+        first.start()
+        until(lambda: "data-differs" in first.log() + empty.log(), 40, empty.log_tail)
+        second.start()
+        wait_for_reason(empty, "its keys differ from those of a quorum")
+        assert [made.call(each, "KV/Range", pb.RangeRequest(key=b"data")).count for each in (first, second)] == [1, 1]
 
 
 def test_healthy_members_restart_beside_a_diverged_one_with_the_static_pods_settings() -> None:
@@ -146,6 +175,6 @@ def test_large_upstream_member_does_not_hash_when_another_member_restarts() -> N
         restarted.start()
         made.wait_healthy()
         compared = comparisons()
-        made.move_leader(leader)  # the comparison has waited for a leader with autopilot
+        made.move_leader(leader)  # the comparison has waited for a Quorate leader
         until(lambda: comparisons() > compared, 60, leader.log_tail)
         assert hashes(upstream) == before, "not even as the leader"

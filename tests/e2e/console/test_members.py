@@ -2,7 +2,6 @@
 
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -21,6 +20,7 @@ from tests.e2e.docs.samples import assert_sample
 from tests.support.cluster import NO_RECONFIG_CHECK, cluster
 from tests.support.oracle import QUORATE, Member, run
 from tests.support.ports import free_port
+from tests.support.tamper import change_stored_value
 
 LEADER = Reading("a:1", id=1, name="a", leader=1, version="3.7.4", applied=9000, read_s=0.001, in_use=10)
 FOLLOWER = replace(LEADER, endpoint="b:1", id=2, name="b")
@@ -134,13 +134,12 @@ def test_pages_follow_a_mixed_cluster_through_a_failure_and_a_removal(browser: B
 @pytest.mark.tier("release")
 def test_pages_and_doctor_name_the_state_of_a_diverged_member(browser: Browser) -> None:
     browser.size(390, 800)
-    with cluster(["quorate"] * 3, ["--autopilot"]) as made:
+    with cluster(["quorate"] * 3) as made:
         healthy, victim, _ = made.members
         victim_id = made.id_of(victim)
         made.puts(victim, ["data"], "balance=1000")
         victim.stop()
-        database = Path(victim.data_dir, "member/snap/db")
-        database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
+        change_stored_value(victim.data_dir, b"data")
         victim.start(wait=False)
         with console(healthy.endpoint) as served:
             browser.open(served.next_address())

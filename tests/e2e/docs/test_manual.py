@@ -24,6 +24,7 @@ from tests.e2e.docs.lab import (
     start,
 )
 from tests.e2e.docs.samples import assert_sample, wait_for_sample
+from tests.support.tamper import change_stored_value
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -99,8 +100,7 @@ def test_damaged_value_is_found_by_comparison_and_repaired_by_a_restore(lab: Lab
     lab.run("etcdctl put /address db.example.org:5432; wait_member", "etcd3")
     verify = "Verify a data directory", "recover/damaged-files.md"
     assert_sample(documented_paths(lab.run(*commands(*verify), on="etcd3")), *verify)
-    database = lab.directory / "etcd3/data/member/snap/db"
-    database.write_bytes(database.read_bytes().replace(b"db.example", b"db.exbmple"))
+    change_stored_value(str(lab.directory / "etcd3/data"), b"/address", b"db.exbmple.org:5432")
     lab.run(f"{copy}start_member", "etcd3")
     assert list(lab.directory.glob("etcd3/data.copy-*/member/snap/db"))
     until(lambda: "error: corrupt" in lab.attempt("quorate doctor")[1], 120)

@@ -47,7 +47,7 @@ def member(phase, *faults):
         ((ENABLING_AUTH,), ["status"]),
         ((SERVING, NOT_COMPARED), ["status"]),
         ((SERVING, PAUSED), ["status", "snapshot"]),
-        ((SERVING, DIVERGED), ["status", "serializable", "snapshot"]),
+        ((SERVING, DIVERGED), ["status", "snapshot"]),
         ((SERVING, DIVERGED, OTHER_HISTORY), []),
         ((ENABLING_AUTH, DIVERGED), ["status"]),
     ],

@@ -1,6 +1,7 @@
-"""`etcd --autopilot`: the leader maintains the databases, compares them, promotes learners, and hands over if slow.
+"""The leader polls the members, and always compares their data (docs/concepts/self-repair.md).
 
-See docs/concepts/autopilot.md.
+With `etcd --autopilot` it also maintains the databases, promotes learners, and hands over if it is slow
+(docs/concepts/autopilot.md).
 
 Reading order:
 

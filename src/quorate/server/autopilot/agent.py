@@ -11,7 +11,8 @@ No two members defragment automatically at the same time, whatever happens to me
 The one exception: under NOSPACE, a leader does not wait for a member that is down (`absence`). If that member is only
 partitioned, its copy may overlap with another. That costs no vote, because a member stays in Raft while it copies.
 
-A member without --autopilot reports too, because its size and its manual defragmentations matter. It takes no command.
+A member without --autopilot reports too, for the comparison, and because its size and its manual defragmentations
+matter. It takes no command.
 """
 
 from functools import partial
@@ -109,7 +110,7 @@ class Agent:
         self._nonce, self._nonce_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._nonce
-        if not self._measuring:
+        if components.config.autopilot and not self._measuring:
             self._measuring = True
             components.loop.work(self._free_space, self._part.guard(self._measured))
         return report
@@ -159,6 +160,7 @@ class Agent:
             last_move=self.moves.latest(components.loop.monotonic_ns()),
             revision=components.store.current_rev,
             settled=not self._applier.behind() and not self._applier.unfinished(),
+            compares=True,
             wants_comparison=self.status.wants_comparison(),
             comparison_ticket=self.status.request_id,
             only_restarted=self.status.only_restarted,

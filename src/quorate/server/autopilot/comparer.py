@@ -135,7 +135,7 @@ class Comparer:
             return False
         if any_differ(samples) or any(each and any_differ(each.samples) for each in (self._running, self._result)):
             return False
-        if not all(each in reports and reports[each].enabled for each in samples):
+        if not all(each in reports and (reports[each].compares or reports[each].enabled) for each in samples):
             return False  # such a member never asks for a comparison
         first = next(iter(samples))
         voters, quorum = self._trusted_voters()

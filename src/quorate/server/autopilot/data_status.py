@@ -10,7 +10,8 @@
     DIVERGED    `recheck` passes                                            serving
 
 The status is stored in `history.quarantine`. A DIVERGED member still votes and applies entries, but hands leadership
-over, and neither sends nor installs a snapshot. Without --autopilot, a member ignores the file and all verdicts.
+over, and neither sends nor installs a snapshot. A NEW member does not count for a quorum that agrees. Without
+--autopilot it serves until a difference is known, because etcd's clients use a member as soon as it is ready.
 """
 
 from functools import partial
@@ -58,16 +59,14 @@ class DataStatus:
 
     def load(self) -> None:
         """Resume the stored status, or begin as a new member."""
-        if self._components.config.autopilot:
-            kind, reason = self._file.read()
-            if kind in (NEW, DIVERGED):
-                self._become(kind, reason, store=False)
-            elif self._components.raft_storage.last_index() == 0:
-                self._become(NEW, _NOT_COMPARED)
+        kind, reason = self._file.read()
+        if kind in (NEW, DIVERGED):
+            self._become(kind, reason, store=False)
+        elif self._components.raft_storage.last_index() == 0:
+            self._become(NEW, _NOT_COMPARED)
 
     def wants_comparison(self) -> bool:
-        components = self._components
-        return components.config.autopilot and (self.kind == NEW or components.loop.monotonic_ns() >= self._due_ns)
+        return self.kind == NEW or self._components.loop.monotonic_ns() >= self._due_ns
 
     def restored(self) -> None:
         """Ask for a comparison, and void those in progress, because a snapshot has replaced the data."""
@@ -93,7 +92,7 @@ class DataStatus:
         self._unheard_ticks = 0
         if self._disputed and not verdict.ticket:
             self._due_ns = 0  # a new leader does not know of the difference
-        if verdict.ticket != self.request_id or not self._components.config.autopilot:
+        if verdict.ticket != self.request_id:
             return
         self.request_id += 1
         self.only_restarted = False
@@ -112,12 +111,14 @@ class DataStatus:
         if (kind, reason) == (self.kind, self._reason):
             return
         components, changed = self._components, kind != self.kind or self._reason == _NOT_COMPARED
+        refused = components.state.doubts_data()
+        refuses = reason != _NOT_COMPARED or components.config.autopilot
         self.kind, self._reason = kind, reason
         components.state.set_fault(state.DIVERGED, reason if kind == DIVERGED else "")
-        components.state.set_fault(state.NOT_COMPARED, reason if kind == NEW else "")
-        if changed and not kind:
+        components.state.set_fault(state.NOT_COMPARED, reason if kind == NEW and refuses else "")
+        if refused and not kind:
             components.log.info(_CALLER, "serving, because no difference in the members' data is known")
-        elif changed and reason != _NOT_COMPARED:
+        elif changed and kind and reason != _NOT_COMPARED:
             components.log.error(_CALLER, "not serving, because the members' data differs", reason=reason)
         if store:
             components.loop.work(partial(self._file.write, kind, reason), self._stored)

@@ -43,7 +43,7 @@ GROWTH_NS: Final = 2 * SECOND  # the growth rate is averaged over about this tim
 
 
 class Autopilot:
-    """One member's autopilot. Without --autopilot, it polls only for `admits_members` or --limit-prefix-growth."""
+    """One member's autopilot. Without --autopilot, the rounds still compare the members' data."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class Autopilot:
         reads: Reads,
     ) -> None:
         self.enabled = components.config.autopilot
-        self.admits_members = False  # set by automatic membership, which needs comparisons and promotions
+        self.admits_members = False  # set by automatic membership, which needs promotions
         self.journal = Journal(components)
         supervisor = components.loop.supervisor
         self.rounds_part = supervisor.part("data-comparison", self._rounds_failed)
@@ -98,7 +98,7 @@ class Autopilot:
     # -- After a bug. The steps that clients depend on come first, because the bug may strike again.
 
     def _rounds_failed(self) -> None:
-        self._lost_results = self._polls()
+        self._lost_results = True
         self.gate.reset()
         self.agent.reset()
         self._build_rounds()
@@ -162,17 +162,25 @@ class Autopilot:
         self.rounds_part.run(self.tick)
         if self.agent.status.kind == DIVERGED:
             self._transfers.hand_over()
-        if not self.rounds_part.running and self._raft.leading and self._polls():
+        if not self.rounds_part.running and self._raft.leading:
             now_ns = self._components.loop.monotonic_ns()
             if now_ns >= self._poll_ns:
                 self._poll_ns = now_ns + POLL_NS
                 send_empty_polls(self._components, self._raft.term)
 
-    def _polls(self) -> bool:
+    def _acts(self) -> bool:
+        """Return whether a setting asks for more than the comparison."""
         return self.enabled or self.admits_members or self._limits_growth
 
+    def _is_idle(self) -> bool:
+        """Return whether this is a single member, for which a round would have nothing to do."""
+        alone = len(self._components.cluster.members) == 1
+        return alone and not (self.enabled or self._limits_growth or self.agent.status.kind)
+
     def tick(self) -> None:
-        if not self._polls():
+        if self._is_idle():
+            if self._term:
+                self._begin_term(0)
             return
         now_ns = self._components.loop.monotonic_ns()
         self._old_commit.note(now_ns, self._raft.committed_index)
@@ -180,6 +188,7 @@ class Autopilot:
         self.limits_part.run(self.gate.tick, self._raft.leader != 0)
         if self.enabled:
             self._tick_member(now_ns)
+        self.agent.status.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
         term = self._leading_term()
         if term != self._term:
             self._begin_term(term)
@@ -187,7 +196,7 @@ class Autopilot:
         if current is not None:
             if now_ns - current.started_ns >= self._components.config.election_ns // 2:
                 self._poller.end()
-        elif term and now_ns >= self._poll_ns and self._needs_rounds():
+        elif term and now_ns >= self._poll_ns:
             self._poller.begin(term, {}, self._wanted_index())
         if term and self.enabled:
             progress = self._components.node.raft.tracker.progress
@@ -208,11 +217,6 @@ class Autopilot:
         self.agent.pace_compaction()
         self.agent.yield_to_compaction()
         self.agent.meter.tick()
-        self.agent.status.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
-
-    def _needs_rounds(self) -> bool:
-        always = self.enabled or self._limits_growth
-        return always or self.comparer.requested or self.comparer.busy() or bool(self._promotion.learners())
 
     def _wanted_index(self) -> int:
         """Return the index that a member has reached if it keeps up with the Raft log."""
@@ -245,8 +249,10 @@ class Autopilot:
         if current.alarms:
             current.leave_out(self.absence.down)
         healthy = self._healthy(current)
-        wrong_quota = self.actions.space.check_quotas(current)
-        learners = [each.id for each in self._promotion.learners() if each.id not in wrong_quota]
+        waiting = self._promotion.learners() if self._acts() else []
+        checks_quotas = self.enabled or self._limits_growth or bool(waiting)
+        wrong_quota = self.actions.space.check_quotas(current) if checks_quotas else []
+        learners = [each.id for each in waiting if each.id not in wrong_quota]
         self.comparer.after_round(current, healthy, learners)
         self._promotion.after_round(current, [each for each in healthy if each in learners])
         pause_ns = BUSY_POLL_NS if self.comparer.busy() else LEARNER_POLL_NS if learners else POLL_NS

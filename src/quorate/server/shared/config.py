@@ -81,8 +81,8 @@ class ServerConfig:
 
     autopilot: bool = flag("autopilot", "bool", False,
         "Maintain the cluster automatically: defragment one member at a time, compact the oldest history at 90% of the "
-        "quota, disarm NOSPACE when there is room, promote the learners of 'quorate member replace', move leadership "
-        "away from a member with a slow disk or CPU, and stop serving if this member's keys differ from a quorum's.")
+        "quota, disarm NOSPACE when there is room, promote the learners of 'quorate member replace', and move "
+        "leadership away from a member with a slow disk or CPU.")
     autopilot_keep_ns: int = 5 * SECOND
     """Autopilot never compacts history that is more recent than this."""
     limit_prefix_growth: bool = flag("limit-prefix-growth", "bool", False,

@@ -25,7 +25,7 @@ STOPPED: Final = 10  # every later event is ignored
 
 # The faults.
 OTHER_HISTORY: Final = 11  # set by `history.guard`
-DIVERGED: Final = 12  # set by autopilot
+DIVERGED: Final = 12  # set by `autopilot.data_status`
 NOT_COMPARED: Final = 13  # likewise
 PAUSED: Final = 14  # set by `auto_membership.inquiry`
 

@@ -209,9 +209,9 @@ RUNBOOKS = {
             - Report the bug with those records and Quorate's version. Read them first: an error may quote a name.
             - If the count still rises, restart the member while the others are healthy. That also clears the warning.
             - If the errors began with an upgrade, roll back.
-            - If `data-comparison` keeps failing, new members do not serve, and no learner is promoted. Check that
-              doctor finds no difference in the data. Then restart the members one at a time without `--autopilot`.
-              If that is not enough, also remove `--limit-prefix-growth` and `--auto-membership`.
+            - If `data-comparison` keeps failing, no learner is promoted, and new members with `--autopilot` do not
+              serve. Check that doctor finds no difference in the data. Then restart the members one at a time without
+              `--autopilot`, `--limit-prefix-growth` and `--auto-membership`. If that is not enough, roll back.
             - To turn off another part, remove its flag: `--autopilot`, `--limit-prefix-growth`, `--auto-membership`,
               `--audit-log`, `--backup-url` or `--listen-console-url`.
         """,

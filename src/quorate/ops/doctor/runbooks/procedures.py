@@ -180,14 +180,14 @@ RESOLVE_DIVERGENCE = Procedure(
         - Stop the clients. Do not remove a member, empty a data directory, compact, or disarm an alarm.
         - If a member is down, copy its data directory before you start it, because the leader may overwrite its data.
           $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
-        - On one machine, save the snapshot, the keys, the users and the roles of each member. `$ETCDCTL_ENDPOINTS` must
-          list all members, and the files are numbered in its order. With authentication, use the root role, and a
-          certificate or `ETCDCTL_USER=root:PASSWORD`.
+        - On one machine, save the snapshot, the users and the roles of each member, and export each snapshot's keys.
+          `$ETCDCTL_ENDPOINTS` must list all members, and the files are numbered in its order. With authentication, use
+          the root role, and a certificate or `ETCDCTL_USER=root:PASSWORD`.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
           >     ETCDCTL_ENDPOINTS=$url etcdctl snapshot save member$n.db
-          >     ETCDCTL_ENDPOINTS=$url etcdctl get "" --prefix --consistency=s > member$n.txt
+          >     quorate export --all-keys --from member$n.db > member$n.yaml
           >     for kind in user role; do
           >         ETCDCTL_ENDPOINTS=$url etcdctl $kind list | while IFS= read -r name; do
           >             ETCDCTL_ENDPOINTS=$url etcdctl $kind get -- "$name"
@@ -201,8 +201,8 @@ RESOLVE_DIVERGENCE = Procedure(
           tell. Do not trust the majority: a member that joined later copied the leader's data, including any
           corruption. Do not choose an etcd member that logs `range failed to find revision pair`, because it has lost
           keys. If only the auth revisions or the order of permissions differ, you can choose any member.
-          $ diff -a member1.txt member2.txt
-          $ diff -a member2.txt member3.txt
+          $ diff member1.yaml member2.yaml
+          $ diff member2.yaml member3.yaml
           $ diff -a -U2 -F '^Role ' member1.auth member2.auth
           $ diff -a -U2 -F '^Role ' member2.auth member3.auth
         - Copy the correct member's snapshot to `backup.db`, and follow "Restore a snapshot". Keep the other files.
