@@ -24,6 +24,8 @@ def is_replaced(run, machine, old_id):
     ("fault", "situation"),
     [
         ("damage-wal", "damaged members that joined again"),
+        ("bit-stopped", "damaged members that joined again"),
+        ("bit-running", "running members that damage has stopped"),
         ("revert", "reverts detected"),
         ("clone", "copies that stayed out"),
         ("move", "moves of a majority"),

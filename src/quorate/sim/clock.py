@@ -19,6 +19,7 @@ from heapq import heappop, heappush
 from typing import Any, Final
 
 from quorate.base.units import MICROSECOND, SECOND
+from quorate.errors import LocalDamageError
 from quorate.interfaces import Done, Loop, Timer
 from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import PowerCut
@@ -219,7 +220,7 @@ class NodeLoop(Loop):
             call()
             if self.after_event is not None and not self.dead:
                 self.after_event()
-        except (PowerCut, OSError) as error:
+        except (PowerCut, OSError, LocalDamageError) as error:
             # As in the production runtime, an unhandled exception ends the process.
             self.die()
             self._on_stop(error)

@@ -19,6 +19,8 @@ A run can have several clusters and histories, so it has its own checks instead 
 - With bad volumes, no repair deletes or changes a file, or moves one before the ID is removed. Different data is
   reported, and a diverged member keeps its data. With one bad volume of three or more, no healthy member is stopped or
   replaced, and the cluster becomes whole unless it reports a copy or a difference.
+- If a bit flips in the database of a stopped or running member, no client gets a wrong answer. The member stops at the
+  latest when a client reads that page, and is then replaced like any damaged member.
 - Twins never all yield. One that has taken a write or has a peer never yields, and one that yields keeps its files and
   stays out. Twins that go on serving report each other. Without other faults, only one of them takes writes.
 
@@ -31,6 +33,6 @@ Limits:
 
 Reading order: `plan` (the seed's settings), `ledger` (what each disk holds, and the safety checks), `site` (the state
 that machines share), `archive` (backups), `machine` (a member's process), `repair` (the operator, and the liveness
-check), `run` (the faults and the phases), `files` and `volume_run` (the same for bad volumes), `twin_run`,
-and `manual`.
+check), `run` (the faults and the phases), `files`, `readers` and `volume_run` (the same for bad volumes),
+`twin_run`, and `manual`.
 """

@@ -8,6 +8,8 @@ from quorate.errors import CorruptError
 from quorate.interfaces import NullLog
 from quorate.sim.disk import SimDisk
 from quorate.storage.bolt.db import Db
+from quorate.storage.bolt.freelist import USED
+from quorate.storage.bolt.reach import Reach
 from quorate.storage.schema import KEY
 
 DATABASE: Final = "d/member/snap/db"
@@ -50,21 +52,49 @@ def shorten_wal(disk: SimDisk, segment_bytes: int) -> None:
 
 
 def value_of(key: bytes, flipped: bool = False) -> bytes:
-    """Return the value that is written for a key, or that value with one bit flipped."""
+    """Return the value that is written for a key, or the one that a wrong apply stores."""
     return b"<%s=%d>" % (key, flipped)
+
+
+def _copy_database(disk: SimDisk) -> SimDisk:
+    """Return a disk with a copy of the database named "db", which a running member has not locked."""
+    scratch = SimDisk()
+    scratch.write("db", disk.content(DATABASE))
+    return scratch
+
+
+def is_intact(disk: SimDisk) -> bool:
+    """Return whether the pages in use pass all checks."""
+    try:
+        return not any(Db.open(_copy_database(disk), "db", NullLog(), read_only=True).check())
+    except CorruptError:
+        return False
+
+
+def flip_bit(disk: SimDisk, rng: random.Random) -> bool:
+    """Flip a bit in the data of a page in use, also under a running member. Return False if it is damaged already."""
+    if not is_intact(disk):
+        return False
+    db = Db.open(_copy_database(disk), "db", NullLog(), read_only=True)
+    reach = Reach(db.pages, db.meta)
+    reach.step(db.meta.high_water)
+    used = [pgid * _PAGE for pgid in range(2, db.meta.high_water) if reach.states[pgid] == USED]
+    offsets = [
+        at for start in used for at in range(start, start + len(db.pages.read(start, start + _PAGE).rstrip(b"\0")))
+    ]
+    disk.flip(DATABASE, rng.choice(offsets), rng.randrange(8))
+    return True
 
 
 def flip_value(disk: SimDisk, key: bytes) -> bool:
     """Store another value for a key, with valid checksums, as a wrong apply does. Return whether the key was there."""
-    scratch = SimDisk()
-    scratch.write("db", disk.content(DATABASE))
-    try:
-        db = Db.open(scratch, "db", NullLog())
-        with closing(db.begin_read()) as old:
-            tree = old.bucket(KEY)
-            rows = [row for row in tree.range(b"", None) if value_of(key) in row[1]] if tree else []
-    except CorruptError:
+    if not is_intact(disk):
         return False
+    scratch = _copy_database(disk)
+    db = Db.open(scratch, "db", NullLog())
+    with closing(db.begin_read()) as old:
+        tree = old.bucket(KEY)
+        rows = [row for row in tree.range(b"", None) if value_of(key) in row[1]] if tree else []
     if not rows:
         return False
     tx = db.begin_write()

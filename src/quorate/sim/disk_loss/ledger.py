@@ -7,7 +7,7 @@ A reverted member or a copy votes without entries that were acknowledged under i
 are counted after such a fault, and are violations otherwise.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from quorate.mvcc.watch.watcher import FROM_KEY
@@ -25,6 +25,7 @@ class Volume:
 
     name: str
     lost: bool = False  # or damaged or reverted, so that its member may be removed
+    damaged: bool = False  # its database was corrupted, so that its running member may stop
     diverged: bool = False  # its member has stopped serving after a comparison
     evidence: bool = False  # it has a flipped value too, which only a person or a fault may remove
     member_id: int = 0  # 0 until a server has run on it
@@ -42,15 +43,19 @@ class Volume:
         return self.restored or self.member_id != 0
 
 
+def _records_of(server: Server) -> list[KeyValue]:
+    found = map(KeyValue.FromString, server.store.range(b"\0", FROM_KEY, 0, 0, False).kvs)
+    return sorted(found, key=lambda kv: kv.create_revision)
+
+
 def keys_of(server: Server) -> list[bytes]:
     """Return a member's keys in the order of their creation."""
-    found = map(KeyValue.FromString, server.store.range(b"\0", FROM_KEY, 0, 0, False).kvs)
-    return [kv.key for kv in sorted(found, key=lambda kv: kv.create_revision)]
+    return [kv.key for kv in _records_of(server)]
 
 
 def values_of(server: Server) -> dict[bytes, bytes]:
     """Return a member's values, by key."""
-    return {kv.key: kv.value for kv in map(KeyValue.FromString, server.store.range(b"\0", FROM_KEY, 0, 0, False).kvs)}
+    return {kv.key: kv.value for kv in _records_of(server)}
 
 
 def has_flipped_value(server: Server) -> bool:
@@ -114,6 +119,13 @@ class Ledger:
         if volume.diverged != (server.autopilot.agent.status.kind == DIVERGED):
             self._check_status(volume, server)
 
+    def check_values(self, volume: Volume, records: Iterable[KeyValue]) -> None:
+        """Check that each record was written like this, by a client or by a wrong apply."""
+        for kv in records:
+            values = (value_of(kv.key), value_of(kv.key, flipped=bool(self.flipped)))
+            if kv.value not in values or (kv.version, kv.lease, kv.mod_revision) != (1, 0, kv.create_revision):
+                raise Violation(f"{volume.name} serves a damaged record of {kv.key!r}")
+
     def _check_status(self, volume: Volume, server: Server) -> None:
         volume.diverged = not volume.diverged
         flipped = has_flipped_value(server)
@@ -154,7 +166,10 @@ class Ledger:
         return self.diverged
 
     def _check_keys(self, volume: Volume, server: Server) -> None:
-        keys, old = keys_of(server), volume.keys
+        records = _records_of(server)
+        if volume.damaged:
+            self.check_values(volume, records)
+        keys, old = [kv.key for kv in records], volume.keys
         replaying = server.store.current_rev > volume.revision and keys == old[: len(keys)]
         volume.revision = server.store.current_rev
         if replaying:

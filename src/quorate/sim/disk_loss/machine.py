@@ -9,7 +9,7 @@ from quorate.auto_membership.startup import Startup
 from quorate.auto_membership.state import load_state
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import LostEntriesError
+from quorate.errors import LocalDamageError, LostEntriesError
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.network import Network
@@ -269,6 +269,14 @@ class Machine(Node):
             self.site.reach("reverts detected")
             self.disk.no_faults()
             self.startup.repair.failed(error)
+            self.kill()
+        elif isinstance(error, LocalDamageError) and (self._original or self.volume).damaged:
+            assert self.assembly is not None
+            self.site.say(f"{self.name} stops: {error}")
+            self.site.reach("running members that damage has stopped")
+            self.disk.no_faults()
+            if self.rng.random() < 0.8:  # otherwise it is killed before that
+                self.assembly.record_failure(error)
             self.kill()
         else:
             super()._stopped(error)

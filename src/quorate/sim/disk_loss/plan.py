@@ -15,7 +15,7 @@ FAULTS: Final = (
 
 VOLUME_FAULTS: Final = (
     "damage-db", "damage-wal", "old-db", "revert", "flip", "flip-and-empty", "clone", "overwrite", "move",
-    "rolling-move",
+    "rolling-move", "bit-stopped", "bit-running",
 )  # fmt: skip
 """The kinds that `volume_run` implements. A run has only these, or none of them."""
 

@@ -17,11 +17,13 @@ from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.server.history.quarantine import DIVERGED
+from quorate.sim.clients import Task
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import Volume, values_of
 from quorate.sim.disk_loss.machine import RAN_AS_ORIGINAL, Machine
 from quorate.sim.disk_loss.manual.sequences import SequenceRun
 from quorate.sim.disk_loss.plan import MANUAL_FAULTS, SEQUENCES, TWINS, LossPlan
+from quorate.sim.disk_loss.readers import read_script, require_stop
 from quorate.sim.disk_loss.repair import describe_machine, is_whole
 from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.disk_loss.twin_run import TwinRun
@@ -78,10 +80,14 @@ class VolumeRun(LossRun):
 
     # -- Faults
 
-    def _victims(self) -> list[Machine]:
-        """Stop one or several members that have their own data, and return them."""
+    def _chosen(self) -> list[Machine]:
+        """Return one or several members that have their own data."""
         chosen = [self._rng.choice(self.machines)] if self.plan.one_volume else self._some()
-        victims = [each for each in chosen if not each.is_copy and each.has_files()]
+        return [each for each in chosen if not each.is_copy and each.has_files()]
+
+    def _victims(self) -> list[Machine]:
+        """Stop such members, and return them."""
+        victims = self._chosen()
         for machine in victims:
             self._rng.choice((machine.crash, machine.kill))()
             self._bad.add(machine.name)
@@ -90,8 +96,22 @@ class VolumeRun(LossRun):
 
     def _damage_db(self) -> None:
         for machine in self._victims():
-            machine.volume.lost = True
+            machine.volume.lost = machine.volume.damaged = True
             files.damage_database(machine.disk, self._rng)
+
+    def _bit_stopped(self) -> None:
+        self._flip_bits(self._victims())
+
+    def _bit_running(self) -> None:
+        self._flip_bits([each for each in self._chosen() if each.server is not None])
+
+    def _flip_bits(self, machines: list[Machine]) -> None:
+        for machine in machines:
+            if files.flip_bit(machine.disk, self._rng):
+                self.reach(f"bits flipped under a {'running' if machine.alive else 'stopped'} member")
+                self._bad.add(machine.name)
+                machine.volume.lost = machine.volume.damaged = True
+                Task(self, read_script(machine))
 
     def _old_db(self) -> None:
         for machine in self._victims():
@@ -200,6 +220,8 @@ class VolumeRun(LossRun):
             if machine.options.initial_cluster != self.initial:
                 machine.kill()
         self._check_copies()
+        for machine in self.machines:
+            require_stop(machine)
         self.wait(_REPAIR_NS if self._must_repair() else _COMPARE_NS, self._is_repaired)
         self._sleep(_COMPARE_NS if self.ledger.flipped or self.ledger.diverged else _GAP_NS)
         if self._check_differences():
