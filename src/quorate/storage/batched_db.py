@@ -269,6 +269,10 @@ class BatchedDb:
         """Return the bytes in use, less the pages that only open views need."""
         return self._db.size_of_data
 
+    def size_unprotected(self) -> int:
+        """Return the bytes of the pages in use that have no checksums."""
+        return self._db.unprotected
+
     def added_after_views(self, end: bytes) -> int:
         """Return about how many bytes below the revision `end` are newer than the open views, erring on the high side.
 

@@ -61,6 +61,8 @@ class Db:
         self.pages = Pages(path, file.map(), meta.page_size, meta.high_water)
         self.freelist = freelist  # None: open for reading only
         self.file_size = file.size()
+        self.unprotected = 0  # bytes of the pages in use that have no checksums; known after `search_free`
+        self._lacks_sums = bytearray()  # as in `Reach`
         self._file = file
         self._readers = Readers()
         self._writer: WriteTx | None = None
@@ -105,6 +107,7 @@ class Db:
         while reach.step(thresholds().db_search_pages):
             let_threads_run()
         self.freelist = _freelist_of(reach.states, self.pages, self.meta, log)
+        self.unprotected, self._lacks_sums = reach.unprotected, reach.lacks_sums
 
     @property
     def size(self) -> int:
@@ -159,6 +162,17 @@ class Db:
                     branches.pop(image.pgid, None)
         self.pages = Pages(self.path, view, self.meta.page_size, self.meta.high_water)
         self.pages.branches, self.pages.leaf_bytes = branches, leaf_bytes
+        if self.unprotected and self.freelist is not None:
+            self._count_rewritten(self.freelist.freed.get(self.meta.txid, []))
+
+    def _count_rewritten(self, freed: list[int]) -> None:
+        """Take the pages that a commit has freed out of `unprotected`. For `freed` see `Freelist`."""
+        lacks_sums = self._lacks_sums
+        for at in range(0, len(freed), 3):
+            pgid = freed[at]
+            if pgid < len(lacks_sums) and lacks_sums[pgid]:
+                lacks_sums[pgid] = 0
+                self.unprotected -= freed[at + 1] * self.meta.page_size
 
     def evict_map(self) -> None:
         """Release the resident memory of the mapping. This blocks, and may run in any thread."""

@@ -34,6 +34,7 @@ class Reach:
         self.pairs = 0  # in the visited leaves
         self.size = 0  # bytes of the visited pages
         self.unprotected = 0  # bytes of those without checksums
+        self.lacks_sums: bytearray = bytearray(meta.high_water)  # 1 for those pages, but not for their overflow
         self._verifies = verifies
         self._pages: Pages = pages
         self._stack: list[int] = [meta.root]
@@ -42,25 +43,33 @@ class Reach:
 
     def step(self, limit: int) -> bool:
         """Visit about `limit` pages; return False when there are no more."""
-        pages, stack = self._pages, self._stack
-        while stack and limit > 0:
-            pgid = stack.pop()
-            page = pages.head(pgid)
-            overflow = overflow_of(page)
-            _use(pages, self.states, pgid, overflow + 1)
-            limit -= overflow + 1
-            self.size += (overflow + 1) * pages.page_size
-            if not has_sums(page):
-                self.unprotected += (overflow + 1) * pages.page_size
-            if is_branch(page):
-                stack += pages.children(page, pgid * pages.page_size)[::-1]
-            else:
-                self.pairs += count_of(page)
-                leaf = pages.leaf(page, pgid)
-                if self._verifies:
-                    leaf.verify(0, leaf.count)
-                _add_bucket_roots(leaf, stack)
+        stack, end = self._stack, self.size + limit * self._pages.page_size
+        while stack and self.size < end:
+            self.visit(stack.pop(), stack)
         return bool(stack)
+
+    def visit(self, pgid: int, found: list[int]) -> bool:
+        """Visit one page, and add the pages that it refers to, the first one last. Return whether it is a branch.
+
+        A caller that needs another order uses this instead of `step`, beginning with the root page.
+        """
+        pages = self._pages
+        page = pages.head(pgid)
+        count = overflow_of(page) + 1
+        _use(pages, self.states, pgid, count)
+        self.size += count * pages.page_size
+        if not has_sums(page):
+            self.unprotected += count * pages.page_size
+            self.lacks_sums[pgid] = 1
+        if is_branch(page):
+            found.extend(pages.children(page, pgid * pages.page_size)[::-1])
+            return True
+        self.pairs += count_of(page)
+        leaf = pages.leaf(page, pgid)
+        if self._verifies:
+            leaf.verify(0, leaf.count)
+        _add_bucket_roots(leaf, found)
+        return False
 
 
 def _use(pages: Pages, states: bytearray, pgid: int, count: int) -> None:
