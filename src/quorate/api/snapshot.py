@@ -13,6 +13,8 @@ piece is read at a time across all snapshots, which bounds memory and leaves tha
 The view is released when the call ends, whether or not it succeeds. As in etcd, an open view prevents the database from
 reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads nothing for SNAPSHOT_STALL_NS.
 
+If the database is damaged, the member stops before the last piece, so the client gets no SHA-256.
+
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
 
@@ -23,13 +25,14 @@ from typing import Final
 
 from quorate.base.protowire import bytes_field, message_field, varint, varint_field
 from quorate.base.units import SECOND, human_bytes
-from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, RpcError
+from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, CorruptError, RpcError
 from quorate.interfaces import Timer
 from quorate.sched.limit_actions import CANCELED
 from quorate.sched.limit_table import SNAPSHOT_STALL
 from quorate.sched.limits import SNAPSHOT_STALL_NS
 from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
+from quorate.server.shared.state import FILES_GONE
 from quorate.storage.progress import Progress
 from quorate.storage.view import ReadView
 from quorate.wire.rpc import CallJob, ServerCall
@@ -166,6 +169,9 @@ class SnapshotCall(CallJob):
     def _have_read(self, piece: bytes | None, error: BaseException | None) -> None:
         self._reading = self._asked = False
         self._pieces.have_read()
+        # Deleted files exist only while the member runs, and may be the only copy.
+        if isinstance(error, CorruptError) and self._server.state.phase != FILES_GONE:
+            self._server.loop.fatal(error)
         if self._over:
             self._stop()
         elif piece is None:

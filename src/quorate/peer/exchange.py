@@ -113,7 +113,7 @@ class Exchange(Dialled):
         self._out: list[bytes] = [request]
         self._source = source
         self._reply: Reply | None = reply
-        self._silence_ns = silence_ns
+        self.silence_ns = silence_ns
         self._since_ns = 0  # time of the last progress; 0 until the connection is established
         self._state = _HEAD
         self._left = 0
@@ -173,7 +173,7 @@ class Exchange(Dialled):
 
     def tick(self, now_ns: int) -> None:
         """Enforce the idle timeout."""
-        if not self.closed and self._since_ns and now_ns - self._since_ns > self._silence_ns:
+        if not self.closed and self._since_ns and now_ns - self._since_ns > self.silence_ns:
             self._end("i/o timeout")
 
     def drain(self) -> None:

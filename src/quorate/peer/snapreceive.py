@@ -1,11 +1,12 @@
-"""Receive a snapshot. The database is written, fsynced and validated before Raft sees the message.
+"""Receive a snapshot. The database is written, fsynced and verified before Raft sees the message.
 
-    body -> tmp<n> (written and fsynced in the storage thread) -> <index>.snap.db -> MsgSnap is stepped -> 204
+    body -> tmp<n> (written and fsynced in the storage thread, verified in the reader thread)
+         -> <index>.snap.db -> MsgSnap is stepped -> 204
 
-An invalid or incomplete database is rejected here, because Raft cannot undo a snapshot that it has accepted. When more
-than QUEUED_WRITES writes wait for the disk, reading from the sender is paused. On any failure the temporary file is
-closed and removed, and the sender gets an error, which it reports to its own Raft for a retry. Files left by a crash
-are removed at the next start.
+A damaged or incomplete database is rejected here, because Raft cannot undo a snapshot that it has accepted. That is no
+damage of this member, which keeps running. When more than QUEUED_WRITES writes wait for the disk, reading from the
+sender is paused. On any failure the temporary file is closed and removed, and the sender gets an error, which it
+reports to its own Raft for a retry. Files left by a crash are removed at the next start.
 
 Source: etcd server/etcdserver/api/rafthttp/http.go (snapshotHandler), api/snap/db.go.
 """
@@ -13,6 +14,7 @@ Source: etcd server/etcdserver/api/rafthttp/http.go (snapshotHandler), api/snap/
 from collections.abc import Callable
 from typing import Final
 
+from quorate.errors import CorruptError
 from quorate.interfaces import WRITE_BEHIND_BYTES, Disk, File, Log, Loop, NullLog
 from quorate.peer.inbox import Inbox
 from quorate.raft.codec import decode_message
@@ -22,10 +24,13 @@ from quorate.storage.bolt.db import Db
 from quorate.storage.progress import Progress
 from quorate.storage.purge import Eraser, unlink_and_keep_open
 from quorate.storage.snapfile import snap_db_name
+from quorate.storage.verification import Verification
 from quorate.wire.web import HttpReply, HttpRequest
 
 MAX_HEAD_BYTES: Final = 64 << 20
 QUEUED_WRITES: Final = 8
+
+_SENDER_ADVICE: Final = "; the snapshot is corrupt. If this repeats, stop the sender and run `etcdutl verify` there"
 
 
 class SnapshotReceive:
@@ -132,16 +137,14 @@ class SnapshotReceive:
         if self._writing or self._done:
             return
         self._writing = True
-        name = ""
-        if self._complete and self.message is not None and self.message.snapshot is not None:
-            name = snap_db_name(self.message.snapshot.index)
+        is_last = self._complete
         self._progress.report(self.bytes)
         parts = self._queue
         self._queue = []
         self._queued = 0
         self._request.resume_body()
-        done = self._finished if name else self._written
-        self._loop.work(lambda: self.file.save(parts, name), done)
+        done = self._verify if is_last else self._written
+        self._loop.work(lambda: self.file.save(parts, is_last), done)
 
     def _written(self, _result: object, error: BaseException | None) -> None:
         self._writing = False
@@ -152,10 +155,24 @@ class SnapshotReceive:
         elif self._complete or self._queued >= thresholds().snapshot_write_bytes:
             self._write()
 
+    def _verify(self, verified: object, error: BaseException | None) -> None:
+        """Verify the next part of the complete file, or give the file its name."""
+        assert self.message is not None
+        snapshot = self.message.snapshot
+        assert snapshot is not None
+        if error is not None:
+            self._finished(None, error)
+        elif verified:
+            name = snap_db_name(snapshot.index)
+            self._loop.work(lambda: self.file.finish(name), self._finished)
+        else:
+            self._loop.read(self.file.verify, self._verify)
+
     def _finished(self, _result: object, error: BaseException | None) -> None:
         self._writing = False
         if error is not None:
-            self._fail(500, f"failed to save KV snapshot ({error})")
+            advice = _SENDER_ADVICE if isinstance(error, CorruptError) else ""
+            self._fail(500, f"failed to save KV snapshot ({error}){advice}")
             return
         assert self.message is not None
         self._done = True
@@ -188,7 +205,7 @@ class SnapshotReceive:
 
 
 class IncomingFile:
-    """The file of an incoming snapshot. Only the storage thread uses it, so `discard` can always clean up."""
+    """The file of an incoming snapshot. One job at a time uses it, so `discard` can always clean up."""
 
     def __init__(self, loop: Loop, disk: Disk, directory: str, name: str) -> None:
         self.sync_ns = 0  # total time spent in fsync
@@ -197,14 +214,23 @@ class IncomingFile:
         self._directory = directory
         self._path = f"{directory}/{name}"
         self._file: File | None = None
+        self._db: Db | None = None  # while the complete file is being verified
+        self._verification: Verification | None = None
         self._size = 0
         self._synced = 0
 
-    def save(self, parts: list[bytes | memoryview], name: str) -> object:
-        """Append a chunk. A non-empty `name` marks the last chunk, and is the file's final name."""
+    def save(self, parts: list[bytes | memoryview], is_last: bool) -> object:
+        """Append a chunk. After the last one, make the data durable. Raises CorruptError, OSError."""
         self.add(parts)
-        if name:
-            self.finish(name)
+        if is_last:
+            file = self._file
+            assert file is not None
+            self._sync(file.sync)
+            self._close()
+            self._db = Db.open(self._disk, self._path, NullLog(), read_only=True)
+            tx = self._db.begin_read()
+            tx.check_top_level()
+            self._verification = Verification(tx)
         return None
 
     def add(self, parts: list[bytes | memoryview]) -> None:
@@ -218,20 +244,21 @@ class IncomingFile:
         if self._size - self._synced >= WRITE_BEHIND_BYTES:
             self._sync(file.write_behind)
 
-    def finish(self, name: str) -> None:
-        """Make the file durable under its final name. Raises CorruptError for an invalid database, or OSError."""
-        file = self._file
-        assert file is not None
-        self._sync(file.sync)
-        file.close()
-        self._file = None
-        Db.open(self._disk, self._path, NullLog(), read_only=True).close()
+    def verify(self) -> object:
+        """Verify a part of the complete file, and return whether that was the last. Raises CorruptError."""
+        assert self._verification is not None
+        return not self._verification.step(thresholds().db_part_bytes, self._size)
+
+    def finish(self, name: str) -> object:
+        """Give the verified file its final name, durably. Raises OSError."""
+        self._close()
         final = f"{self._directory}/{name}"
         if self._disk.exists(final):
             self._disk.remove(self._path)  # received twice; both files hold the state at that index
         else:
             self._disk.rename(self._path, final)
         self._disk.sync_dir(self._directory)
+        return None
 
     def _sync(self, sync: Callable[[], None]) -> None:
         started_ns = self._loop.monotonic_ns()
@@ -241,8 +268,15 @@ class IncomingFile:
 
     def discard(self) -> File | None:
         """Unlink the file, if it exists, and return it for an `Eraser`."""
-        file = self._file
+        self._close()
+        return unlink_and_keep_open(self._disk, self._path)
+
+    def _close(self) -> None:
+        file, db = self._file, self._db
         self._file = None
+        self._db = None
+        self._verification = None
         if file is not None:
             file.close()
-        return unlink_and_keep_open(self._disk, self._path)
+        if db is not None:
+            db.close()

@@ -3,7 +3,8 @@
     | u64 length | Message of type MsgSnap | the database file, up to the end of the chunked body |
 
 The reader thread reads a pinned view as the socket accepts data, so writes continue and memory use stays small.
-Status 204 means that the other member has stored the file and passed the message to Raft.
+Status 204 means that the other member has stored the file and passed the message to Raft. If the view is
+damaged, this member stops before the last chunk.
 
 Source: etcd server/etcdserver/api/rafthttp/snapshot_sender.go.
 """
@@ -13,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.base.units import SECOND
+from quorate.errors import CorruptError
 from quorate.interfaces import Log, Loop
 from quorate.peer.codec import frame
 from quorate.peer.exchange import Dialer, Exchange, Field, Source, WholeReply, request_of
@@ -26,6 +28,8 @@ from quorate.storage.view import ReadView
 QUEUED_PIECES: Final = 3
 SILENCE_NS: Final = 30 * SECOND
 """The idle timeout. It is long because the receiver responds only after it has fsynced the file."""
+VERIFIED_BYTES_PER_S: Final = 20 << 20
+"""The receiver also verifies the file. The wait for its response allows for a disk that is this slow."""
 
 REMOVED: Final = "the member has been permanently removed from the cluster"
 
@@ -67,6 +71,8 @@ class SnapshotSend(Source):
         self._progress.report(self.sent_bytes)
         if piece:
             self._read()
+        elif self._exchange is not None:
+            self._exchange.silence_ns += self.sent_bytes // VERIFIED_BYTES_PER_S * SECOND
         return piece
 
     def _read(self) -> None:
@@ -77,6 +83,8 @@ class SnapshotSend(Source):
     def _have_read(self, piece: bytes | None, error: BaseException | None) -> None:
         self._reading = False
         assert self._exchange is not None
+        if isinstance(error, CorruptError):
+            self._loop.fatal(error)
         if self._closed:
             self._view.close()
         elif piece is not None:

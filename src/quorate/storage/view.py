@@ -16,6 +16,7 @@ from quorate.storage.bolt.cursor import Cursor, ListCursor, TreeCursor
 from quorate.storage.bolt.tree import Scan
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.schema import KEY, META, VOLATILE_META
+from quorate.storage.verification import verified_chunks
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -68,8 +69,11 @@ class ReadView:
         return b"" if last is None else last[0]
 
     def chunks(self, size: int = 32768) -> Iterator[bytes]:
-        """Yield the view as the bytes of a database file, in chunks of at most `size`."""
-        return self.tx.stream(size)
+        """Yield the view as the bytes of a database file, in chunks of at most `size`.
+
+        If the view is damaged, this raises CorruptError before the last chunk.
+        """
+        return verified_chunks(self.tx, size)
 
     def dense_copy(self, disk: Disk, path: str) -> DenseCopy:
         """Start a copy of the view without free pages."""

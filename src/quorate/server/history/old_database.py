@@ -78,7 +78,7 @@ class OldDatabase:
 
     def _copy(self, view: ReadView) -> None:
         self._view = view
-        self._chunks = view.chunks(CHUNK_BYTES)
+        self._chunks = view.tx.stream(CHUNK_BYTES)  # unverified, because even a damaged copy is worth keeping
         self._loop.work(partial(self._create, view.size), self._next)
 
     def _next(self, complete: bool | None, error: BaseException | None) -> None:
