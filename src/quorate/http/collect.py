@@ -88,6 +88,10 @@ FAMILIES = {
         "gauge",
         "The share of its CPU limit that the member's cgroup has used in the last 5 minutes, or 0 without a limit.",
     ),
+    "quorate_db_unprotected_bytes": (
+        "gauge",
+        "The size of the database pages in use that have no checksums. A defragmentation makes it 0.",
+    ),
     "quorate_feature_enabled": (
         "gauge",
         "1 if the member's settings turn on the feature in the 'name' label: backup, autopilot or auto_membership.",
@@ -468,6 +472,7 @@ def _disk(out: Exposition, server: Server) -> None:
     backend, wal = server.backend, server.wal
     out.add("etcd_mvcc_db_total_size_in_bytes", backend.size())
     out.add("etcd_mvcc_db_total_size_in_use_in_bytes", backend.size_in_use())
+    out.add("quorate_db_unprotected_bytes", backend.size_unprotected())
     out.add("etcd_mvcc_db_open_read_transactions", backend.open_read_txs)
     out.add("etcd_disk_defrag_inflight", int(backend.defragmenting))
     out.histogram("etcd_disk_backend_commit_duration_seconds", backend.commit_seconds)

@@ -31,6 +31,7 @@ from quorate.ops.doctor.patch_releases import patch_release_notes
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
+from quorate.ops.doctor.unprotected import unprotected_notes
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state, read_local_certificates
 from quorate.ops.probe.metrics import software
@@ -177,6 +178,10 @@ def _backup_line(state: ClusterState) -> str:
     return f"backup: {'encrypted' if encrypted else 'not encrypted'}\n"
 
 
+def _notes(state: ClusterState) -> list[found.Note]:
+    return [*patch_release_notes(state), *unprotected_notes(state)]
+
+
 def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequence[found.Finding] = ()) -> str:
     lines = []
     for finding in findings:
@@ -188,9 +193,9 @@ def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
         lines.append(f"note: the limit {paint(clean(note.limit), BOLD, sys.stdout)} has acted\n")
         lines += [_field("Case:", clean(text)) + "\n" for text in note.texts]
         lines += [_field("Remedy:", clean(note.remedy)) + "\n" if note.remedy else "", "\n"]
-    for old in patch_release_notes(state):
-        lines.append(f"note: {paint(old.check, BOLD, sys.stdout)}\n")
-        lines += [_field("Problem:", clean(old.text)) + "\n", _field("Fix:", old.advice) + "\n", "\n"]
+    for each in _notes(state):
+        lines.append(f"note: {paint(each.check, BOLD, sys.stdout)}\n")
+        lines += [_field("Problem:", clean(each.text)) + "\n", _field("Fix:", each.advice) + "\n", "\n"]
     lines += [f"ignored: {each.check} ({each.severity}): {clean(each.text)}\n" for each in ignored]
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
     if any(refuses_clients(each) for _, each in states(state)):
@@ -215,7 +220,7 @@ def as_json(state: ClusterState, findings: list[found.Finding], ignored: Sequenc
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     report["ignored"] = [asdict(each) for each in ignored]
     report["limit_actions"] = [asdict(each) for each in recent_cases(state)]
-    report["notes"] = [asdict(each) for each in patch_release_notes(state)]
+    report["notes"] = [asdict(each) for each in _notes(state)]
     running = [{"member": name, "version": version} for name, version in versions(state)]
     serving = [{"member": name, "state": each} for name, each in states(state)]
     facts = {"versions": running, "states": serving, "backup_encrypted": is_encrypted(state)}

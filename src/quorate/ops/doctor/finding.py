@@ -17,3 +17,12 @@ class Finding:
     text: str
     advice: str
     runbook: str  # the command that prints the runbook
+
+
+@dataclass(frozen=True)
+class Note:
+    """Advice that does not change doctor's exit status."""
+
+    check: str
+    text: str
+    advice: str

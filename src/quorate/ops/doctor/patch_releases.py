@@ -5,21 +5,11 @@ only beside such a version, so it is a warning in a mixed cluster, and otherwise
 """
 
 import re
-from dataclasses import dataclass
 
 from quorate.ops.doctor import thresholds
-from quorate.ops.doctor.finding import WARNING, Found
+from quorate.ops.doctor.finding import WARNING, Found, Note
 from quorate.ops.doctor.split_brain import names_of
 from quorate.ops.probe.state import ClusterState, MemberState
-
-
-@dataclass(frozen=True)
-class Note:
-    """Advice that does not change doctor's exit status."""
-
-    check: str
-    text: str
-    advice: str
 
 
 def release_of(member: MemberState) -> tuple[int, ...]:
