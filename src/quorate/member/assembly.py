@@ -37,6 +37,7 @@ from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
 from quorate.peer.versions import Identity
 from quorate.peer.web import PeerWeb
+from quorate.server.boot.damage_record import record_damage
 from quorate.server.core import Server
 from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
@@ -223,6 +224,7 @@ class Assembly:
 
     def record_failure(self, error: BaseException) -> None:
         """Before the process exits with a fatal error, record what its next start must know."""
+        record_damage(self._host.disk, self._host.config.snap_dir, error)
         if self.startup is not None:
             self.startup.repair.failed(error)
 

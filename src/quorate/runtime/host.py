@@ -84,8 +84,7 @@ class OsHost(Host):
         self._open.callback(self.dialer.close)
         self._open.callback(self._close_audit)
         self.options = bootstrap_options(settings, self.disk, self.log, self._security)
-        if settings.auto_membership:
-            self.loop.on_fatal = self.assembly.record_failure
+        self.loop.on_fatal = self.assembly.record_failure
         if settings.auto_membership and settings.backup_url:
             from quorate.runtime.startup.archive import ArchiveProcess
 

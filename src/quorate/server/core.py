@@ -57,6 +57,7 @@ from quorate.server.kv.quota import Quota
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.maintenance.auto_compaction import AutoCompaction
 from quorate.server.maintenance.corruption import Corruption
+from quorate.server.maintenance.daily_verification import DailyVerification
 from quorate.server.maintenance.defragment import DefragmentRun
 from quorate.server.maintenance.lost_files import LostFiles
 from quorate.server.maintenance.revision_times import RevisionNotes
@@ -154,6 +155,7 @@ class Server(RaftEvents):
             components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers, self.reads
         )
         self._corruption = Corruption(components, self.proposer, self.reads)
+        self._daily_verification = DailyVerification(components)
         self._lost_files = LostFiles(components, self.raft, self.detach)
         self._notes = RevisionNotes(components, self.raft, self.reads)
         self.times = self._notes.times
@@ -289,6 +291,7 @@ class Server(RaftEvents):
         self.autopilot.supervised_tick()
         self._notes.part.run(self._notes.tick, late_ns)
         self._corruption.tick(self.raft.leading)
+        self._daily_verification.tick()
         self._lost_files.tick()
         if self._drain_until_ns > 0:
             self.transfers.hand_over()

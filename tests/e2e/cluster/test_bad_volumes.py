@@ -1,6 +1,8 @@
 """Damaged, reverted, copied and moved volumes on real processes. These tests cover the wiring, not the rules."""
 
 import json
+import os
+import re
 import shutil
 from pathlib import Path
 
@@ -11,7 +13,7 @@ from quorate.proto.rpc_pb2 import MemberListRequest, PutRequest, RangeRequest
 from tests.compat.members import copy_sparse
 from tests.e2e.cluster.automatic import automatic, read_everywhere, voter_ids, wait_for_reason, wait_until_ready
 from tests.e2e.crash.writers import Client
-from tests.support.cluster import cluster
+from tests.support.cluster import CommandError, cluster
 from tests.support.oracle import QUORATE, run
 from tests.support.ports import free_port
 from tests.support.tamper import change_stored_value
@@ -48,6 +50,31 @@ def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
         victim.kind = "3.7"
         victim.start()
         read_everywhere(members)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.expect_errors("data is corrupt")
+def test_member_that_reads_a_flipped_value_stops_records_it_and_is_replaced():
+    with automatic() as members:
+        members.start()
+        before, victim = voter_ids(members), members.followers()[0]
+        members.puts(victim, ["data"])
+        for number in range(20):
+            members.call(victim, "KV/Put", PutRequest(key=b"k%d" % number, value=b"amount%d=1" % number + bytes(900)))
+        victim.stop()
+        victim.start()
+        with Path(victim.data_dir, "member/snap/db").open("r+b") as file:
+            content = file.read().replace(b"amount7=1", b"amount7=9")
+            for found in re.finditer(b"amount7=9", content):
+                os.pwrite(file.fileno(), found[0], found.start())
+        with pytest.raises(CommandError):
+            members.call(victim, "KV/Range", RangeRequest(key=b"k7"), timeout=3)
+        wait_for_exit(victim)
+        assert re.search(r'data is corrupt.*of the key \\"k7\\".*"offset":\d+', victim.log())
+        victim.start(wait=False).wait_for_log("the previous run found corrupt data")
+        assert len(voter_ids(members) - before) == 1
+        read_everywhere(members)
+        assert not Path(victim.data_dir, "member/snap/damage").exists()
 
 
 @pytest.mark.tier("release")

@@ -51,6 +51,7 @@ from quorate.raft.types import NO_LIMIT, ConfState, Entry, HardState, Snapshot
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.old_membership import correct_membership, has_true_members, stored_version
 from quorate.server.boot.corruption_check import check_history
+from quorate.server.boot.damage_record import verify_recorded
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.boot.initial_cluster import check_initial, has_duplicate, warn_of_stale_peer_urls
 from quorate.server.boot.initial_entries import (
@@ -72,7 +73,7 @@ from quorate.server.boot.join import (
 from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.repeated_force import ADVICE, IGNORING, PreviousStart, other_voter_answers, reason_to_ignore
 from quorate.server.boot.restored_db import refuse_old_wal
-from quorate.server.boot.stored_state import check_loads, read_state
+from quorate.server.boot.stored_state import check_loads, read_state, verify_small_buckets
 from quorate.server.boot.stuck_index import refuse_stuck_index
 from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied_entries, without_removal
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
@@ -355,6 +356,8 @@ class Bootstrap:
                 self._check_v2store(snapshot)
             if index < snapshot.index:
                 index = self._adopt_received(snapshot, index)
+        verify_recorded(self.disk, config.snap_dir, self.backend.tx, self.log)
+        verify_small_buckets(self.backend.tx)
         start = WalSnapshot() if snapshot is None else WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
         load_bytes = LOADED_LOGS * config.raft_log_bytes if config.memory_bytes else NO_LIMIT
         self.wal, contents = Wal.open(self.disk, config.wal_dir, start, self.log, self._wal_options(), load_bytes)

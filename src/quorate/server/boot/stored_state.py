@@ -42,6 +42,13 @@ def read_state(tx: ReadTx) -> StoredState:
     return StoredState(index, term, Membership({each.id: each for each in members}, removed, None))
 
 
+def verify_small_buckets(tx: ReadTx) -> None:
+    """Read all buckets but the keys and leases, so that a start verifies the whole database. Raises CorruptError."""
+    for name, tree in tx.buckets():
+        if name not in (schema.KEY, schema.LEASE):
+            tree.range(b"", None)
+
+
 def check_loads(tx: ReadTx) -> None:
     """Read a whole database as a starting member does, and discard the result. Raises CorruptError."""
     tx.check_top_level()

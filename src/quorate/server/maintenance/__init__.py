@@ -1,1 +1,4 @@
-"""Independent jobs: `auto_compaction`, `corruption`, `defragment`, `lost_files` and `revision_times`."""
+"""Independent jobs.
+
+They are `auto_compaction`, `corruption`, `daily_verification`, `defragment`, `lost_files` and `revision_times`.
+"""
