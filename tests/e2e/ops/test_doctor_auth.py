@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shlex
 import subprocess
 import tarfile
 from collections.abc import Callable
@@ -31,7 +32,7 @@ from quorate.storage.schema import AUTH, AUTH_ROLES, AUTH_USERS, decode_u64, enc
 from tests.support.cluster import cluster, metric_sum
 from tests.support.doctor import HEALTHY_METRICS, doctor, healthy
 from tests.support.fakes.loop import member_loop
-from tests.support.oracle import Member, environment, upstream_binary
+from tests.support.oracle import QUORATE, Member, environment, upstream_binary
 from tests.support.waiting import until
 
 M1, M2, M3 = "m1", "m2", "m3"
@@ -353,11 +354,13 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
         save, _, compare = RESOLVE_DIVERGENCE.steps[2:5]
         path = f"{Path(upstream_binary('etcdctl')).parent}:{os.environ['PATH']}"
         env = environment({"PATH": path, "ETCDCTL_ENDPOINTS": endpoints, "ETCDCTL_USER": "root:r"})
-        script = "\n".join(["set -e", *save.commands, "set +e", *compare.commands])
+        quorate = f'quorate() {{ {shlex.join(QUORATE)} "$@"; }}'
+        script = "\n".join([quorate, "set -e", *save.commands, "set +e", *compare.commands])
         done = subprocess.run(
             ["bash", "-c", script], cwd=tmp_path, env=env, capture_output=True, text=True, check=False
         )
         assert " KV Write:\n+\t[/a/, /a0) (prefix /a/)\n" in done.stdout, done
+        assert done.stderr.count("Exported 0 keys") == 3, done
         assert (tmp_path / "member1.auth").read_text() == (tmp_path / "member3.auth").read_text()
 
 

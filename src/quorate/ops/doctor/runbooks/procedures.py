@@ -180,14 +180,13 @@ RESOLVE_DIVERGENCE = Procedure(
         - Stop the clients. Do not remove a member, empty a data directory, compact, or disarm an alarm.
         - If a member is down, copy its data directory before you start it, because the leader may overwrite its data.
           $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
-        - On one machine, save the snapshot, the users and the roles of each member, and export each snapshot's keys.
-          `$ETCDCTL_ENDPOINTS` must list all members, and the files are numbered in its order. With authentication, use
-          the root role, and a certificate or `ETCDCTL_USER=root:PASSWORD`.
+        - On one machine, save the snapshot, the users and the roles of each member. `$ETCDCTL_ENDPOINTS` must list all
+          members, and the files are numbered in its order. With authentication, use the root role, and a certificate or
+          `ETCDCTL_USER=root:PASSWORD`.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
           >     ETCDCTL_ENDPOINTS=$url etcdctl snapshot save member$n.db
-          >     quorate export --all-keys --from member$n.db > member$n.yaml
           >     for kind in user role; do
           >         ETCDCTL_ENDPOINTS=$url etcdctl $kind list | while IFS= read -r name; do
           >             ETCDCTL_ENDPOINTS=$url etcdctl $kind get -- "$name"
@@ -197,10 +196,12 @@ RESOLVE_DIVERGENCE = Procedure(
         - If the loop printed no error, go to the next step. If it hangs, start the member that has exited. If a member
           refuses the login, use a certificate or root's previous password instead of a JWT, or restart that member. A
           member that lags far behind cannot list users and roles, but its snapshot has them.
-        - Compare the files, and decide from their contents which member is correct. Only the owner of the data can
-          tell. Do not trust the majority: a member that joined later copied the leader's data, including any
-          corruption. Do not choose an etcd member that logs `range failed to find revision pair`, because it has lost
-          keys. If only the auth revisions or the order of permissions differ, you can choose any member.
+        - Export the snapshots' keys, and decide from the differences which member is correct. Only the owner of the
+          data can tell. Do not trust the majority: a member that joined later copied the leader's data, including any
+          corruption. Do not choose a snapshot that `export` calls corrupt, or an etcd member that logs
+          `range failed to find revision pair`, because it has lost keys. If only the auth revisions or the order of
+          permissions differ, you can choose any member.
+          $ for file in member*.db; do quorate export --all-keys --from "$file" > "${file%.db}.yaml"; done
           $ diff member1.yaml member2.yaml
           $ diff member2.yaml member3.yaml
           $ diff -a -U2 -F '^Role ' member1.auth member2.auth
