@@ -105,6 +105,14 @@ def test_a_read_of_damage_stops_the_member_and_names_the_place(disk, read):
     assert not answer.done
 
 
+def test_after_a_defragmentation_the_error_names_the_database_and_not_the_temporary_file(disk):
+    node, outcomes = started(disk), []
+    node.server.defragment(outcomes.append)
+    node.loop.run_until(outcomes.__len__)
+    flip(disk)
+    assert fatal_error(node, lambda: node.server.backend.range(KEY, b"", b"")).path == DB
+
+
 class Client(Reader):
     def __init__(self):
         super().__init__()
@@ -183,6 +191,17 @@ def test_a_start_verifies_every_bucket(disk, text):
     flip(disk, text)
     with pytest.raises(LocalDamageError, match="checksum mismatch"):
         Node(disk)
+
+
+def test_a_start_verifies_the_middle_of_a_long_value():
+    node = Node().start()
+    node.put(b"long", bytes(100_000) + VICTIM + bytes(100_000))
+    for number in range(10):
+        node.put(b"k%d" % number, bytes(3000))
+    node.stop()
+    flip(node.disk)
+    with pytest.raises(LocalDamageError, match='"long"'):
+        Node(node.disk)
 
 
 # The daily pass

@@ -200,7 +200,7 @@ class Db:
         """
         disk.rename(self.path, path)
         disk.sync_dir(path.rpartition("/")[0] or ".")
-        self.path = path
+        self.path = self.pages.path = path
         self._file.renamed(path)
 
     def detach(self) -> File:
