@@ -162,7 +162,8 @@ def test_verify_reports_missing_wal_and_invalid_arguments(folder: Path) -> None:
 
 
 def test_verify_checks_snapshot_checksum(tmp_path: Path) -> None:
-    content = saved("quorate")[0].read_bytes()
+    """The file is from etcd, so only its SHA-256 covers the values."""
+    content = saved("upstream")[0].read_bytes()
     pair = Pair(tmp_path)
     folder = pair.folders["quorate"]
     pair.put("snap.db", content)
@@ -182,9 +183,9 @@ def test_verify_checks_snapshot_checksum(tmp_path: Path) -> None:
 def test_verify_detects_inconsistent_key_history(tmp_path: Path) -> None:
     """The test removes a snapshot's checksum and changes one key.
 
-    The database pages stay valid, so only the check of each key's history can detect the corruption.
+    etcd's pages have no checksums, so only the check of each key's history can detect the corruption.
     """
-    content = saved("quorate")[0].read_bytes()[:-32]
+    content = saved("upstream")[0].read_bytes()[:-32]
     # Find the last record of the key "k29" by its protobuf encoding: the key field, then the create_revision tag.
     at = content.rindex(b"\n\x03k29\x10")
     (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])

@@ -34,7 +34,8 @@ def undo(member: Member, *words: object) -> tuple[object, ...]:
 
 @pytest.fixture(scope="module")
 def snapshot(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    with running("quorate") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+    """A file from etcd. Its pages have no checksums, so damage reaches the checks of its records."""
+    with running("3.5") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         fill(client, [f"/app/{number:03}" for number in range(300)], "VALUE" * 20)
         return save(member, tmp_path_factory.mktemp("snapshot") / "snapshot.db")
 
@@ -121,7 +122,8 @@ def test_database_is_read_only_while_its_member_is_stopped() -> None:
             assert member.etcdctl("put", "key", value).returncode == 0
             member.stop()
             done = quorate(*command)
-            assert (f"key: {value}\n" in done.stdout, "has no checksum" in done.stderr) == (True, True)
+            assert (f"key: {value}\n" in done.stdout, "may lack the last writes" in done.stderr) == (True, True)
+            assert "has no checksums" not in done.stderr
             member.start()
 
 
@@ -198,7 +200,8 @@ def test_database_is_refused_if_it_lacks_writes_of_its_wal_or_has_a_changed_byte
         shutil.rmtree(tmp_path / "killed/member/wal")  # as with --wal-dir
         assert f"cleanly, add --revision={revision}" in fails("export", "--prefix=/app/", f"--from={killed}")
         clean.write_bytes(clean.read_bytes().replace(b"VALUE", b"VALVE"))
-        assert "its key '/app/2' contradicts" in fails(*undo(member, "--prefix=/app/", f"--from={clean}", "--yes"))
+        error = "checksum mismatch" if kind == "quorate" else "its key '/app/2' contradicts"
+        assert error in fails(*undo(member, "--prefix=/app/", f"--from={clean}", "--yes"))
 
 
 def replaced(data: bytes, at: int, new: bytes) -> bytes:
@@ -213,7 +216,7 @@ def replaced(data: bytes, at: int, new: bytes) -> bytes:
         (lambda data: data[:-10], "ends in the middle"),
         (lambda data: data + b"\n", "ends in the middle"),
         (lambda data: replaced(data[:-32], 4096 + 40, b"\xff"), "meta page checksum"),
-        (lambda data: replaced(data[:-32], data.index(b"/app/150") // 4096 * 4096, bytes(4096)), "is corrupt: page"),
+        (lambda data: replaced(data[:-32], data.index(b"/app/150") // 4096 * 4096, bytes(4096)), "has the wrong ID"),
         (lambda data: data[:-32].replace(b"\n\x08/app/150", b"\n\x7f/app/150"), "cannot unmarshal"),
         (lambda data: data[:-32].replace(b"/app/150\x10\x03\x18\x03", b"/app/150\x10\x03\x18\x04"), "mod_revision"),
         (lambda data: b"\x1f\x8b" + data, "unpack it first"),

@@ -69,7 +69,7 @@ def run(context: Context) -> None:
         restored = _to_file(context, url, target, output) if output else _to_data_dir(context, url, target, data_dir)
     except BackupError as error:
         hint = "; move its content aside, or choose another directory" if "not empty" in str(error) else ""
-        raise ExitError(ERROR, clean(f"{error}{hint}")) from None
+        raise ExitError(ERROR, "\n".join(map(clean, f"{error}{hint}".split("\n")))) from None
     for text in [*[f"{error}; the restore did without it" for error in restored.damaged], *restored.warnings]:
         warn(text)
     context.print(_as_json(context, restored) if wants_json else _as_text(context, target, restored))

@@ -11,6 +11,7 @@ import os
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from itertools import compress
 from typing import IO, Final
 
@@ -25,6 +26,7 @@ from quorate.ops.backup.store import CHUNK_BYTES
 from quorate.storage import schema
 from quorate.storage.bolt.compact import DenseWriter
 from quorate.storage.bolt.page import META_SIZE, PAGE_HEADER_SIZE, Meta, Pages, parse_meta
+from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.tree import Scan, Tree
 
 BATCH_LEAVES: Final = 64
@@ -54,12 +56,23 @@ class Database:
             raise CorruptError(name, 0, meta if isinstance(meta, str) else "the file is truncated")
         self._map = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         self.pages = Pages(name, memoryview(self._map), meta.page_size, meta.high_water)
-        self._buckets = dict(Tree(self.pages, meta.root, meta.sequence, b"", 0).buckets())
+        self._meta = meta
+        root = Tree(self.pages, meta.root, meta.sequence, b"", 0)
+        for key, _ in root.range(b"", None, 1):  # a bucket has lost its flag, and a restore would leave it out
+            raise CorruptError(name, meta.root * meta.page_size, f"{key!r} at the top level is not a bucket")
+        self._buckets = dict(root.buckets())
+
+    def verify(self) -> None:
+        """Compare all reachable pages with their checksums. The file's SHA-256 covers only the transfer."""
+        reach = Reach(self.pages, self._meta, verifies=True)
+        while reach.step(BATCH_BYTES // self.pages.page_size):
+            self._map.madvise(mmap.MADV_DONTNEED)
 
     def close(self) -> None:
         """Unmap the file."""
         self.pages.view.release()
-        self._map.close()
+        with suppress(BufferError):  # the traceback of a CorruptError holds a view, which unmaps the file later
+            self._map.close()
 
     @property
     def bucket_names(self) -> list[bytes]:

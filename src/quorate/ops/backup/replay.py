@@ -26,6 +26,7 @@ from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named, parse_name, show_time
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
+from quorate.ops.offline.files import without_path
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
@@ -291,11 +292,12 @@ def _best_base(history: ArchiveHistory, usable: list[Snapshot], point: Point) ->
 
 
 def open_snapshot(file: IO[bytes], snapshot: Snapshot) -> Database:
-    """Open the file of a snapshot. Raises DamagedError."""
+    """Open and verify the file of a snapshot. Raises DamagedError."""
     try:
         database = Database(file, snapshot.name)
+        database.verify()
         if database.revision != snapshot.revision:
             raise CorruptError(snapshot.name, -1, f"it has revision {database.revision}")
     except CorruptError as error:
-        raise DamagedError(snapshot.name, f"is corrupt: {error.text}") from None
+        raise DamagedError(snapshot.name, f"is corrupt: {without_path(error)}") from None
     return database

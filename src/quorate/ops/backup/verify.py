@@ -20,6 +20,7 @@ from quorate.ops.backup.replay import open_snapshot
 from quorate.ops.backup.restore import Restored, restore_file
 from quorate.ops.backup.succession import latest
 from quorate.ops.backup.target import Target, choose_history, locate
+from quorate.ops.offline.files import without_path
 
 
 @dataclass
@@ -107,7 +108,7 @@ def _read_snapshot(archive: Archive, snapshot: Snapshot) -> list[DamagedError]:
     except DamagedError as error:
         return [error]
     except CorruptError as error:
-        return [DamagedError(snapshot.name, f"is corrupt: {error.text}")]
+        return [DamagedError(snapshot.name, f"is corrupt: {without_path(error)}")]
     return []
 
 

@@ -11,7 +11,7 @@ from quorate.interfaces import Log
 from quorate.membership.member import parse_member_json
 from quorate.membership.version import parse_version
 from quorate.mvcc.revision import check_key
-from quorate.ops.offline.files import leaves, meta_value
+from quorate.ops.offline.files import leaves, meta_value, page_offset
 from quorate.ops.offline.findings import BAD, NOTE, VerifyReport
 from quorate.ops.offline.records import RecordCheck
 from quorate.proto.auth_pb2 import Role, User
@@ -68,9 +68,7 @@ def _check(report: VerifyReport, db: Db, path: str, advice: str, history_advice:
     for problem in db.check():
         count += 1
         if count <= _PAGE_PROBLEMS_MAX:
-            number = problem.removeprefix("page ").partition(":")[0]
-            offset = int(number) * db.meta.page_size if number.isdigit() else -1
-            report.add(BAD, path, offset, problem, advice)
+            report.add(BAD, path, page_offset(db, problem), problem, advice)
     if count:
         return -1
     tx = db.begin_read()

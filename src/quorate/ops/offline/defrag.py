@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.base.units import db_sizes, human_bytes
 from quorate.interfaces import Disk, Log
-from quorate.ops.offline.files import Paths, require_file
+from quorate.ops.offline.files import Paths, require_file, require_intact
 from quorate.storage.bolt.compact import DenseCopy
 from quorate.storage.bolt.db import Db
 
@@ -24,6 +24,7 @@ def defragment(disk: Disk, data_dir: str, log: Log, clock: Callable[[], int]) ->
     db = Db.open(disk, path, log)
     started = clock()
     try:
+        require_intact(db)  # the copy would have valid checksums, and hide a wrong structure
         size, in_use = db.size, db.size_in_use
         log.info(_CALLER, "defragmenting", path=path, **db_sizes(size, in_use))
         copy = f"{path}.tmp.{started}"

@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.errors import CorruptError, path_error
 from quorate.interfaces import Disk, Log
+from quorate.storage.bolt.check import check_state
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.tree import Scan, Tree
@@ -14,6 +15,8 @@ from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.schema import META
 
 COPY_BYTES: Final = 4 << 20
+
+_USE_ANOTHER: Final = "Use another snapshot. If no intact copy is left, see `quorate recover --help`."
 
 
 class BackupError(Exception):
@@ -89,11 +92,35 @@ def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None], sta
         db.close()
 
 
-def raise_if_corrupt(problems: Iterable[str]) -> None:
+def page_offset(db: Db, problem: str) -> int:
+    """Return the offset of the page that a result of `Db.check` names, or -1."""
+    number = problem.removeprefix("page ").partition(":")[0]
+    return int(number) * db.meta.page_size if number.isdigit() else -1
+
+
+def require_intact(db: Db) -> None:
+    """Raise CorruptError for the first page with wrong checksums or a wrong structure. Leaked pages are harmless."""
+    for problem in check_state(db.pages, db.meta, None):
+        raise CorruptError(db.path, page_offset(db, problem), problem)
+
+
+def check_snapshot_pages(db: Db, path: str, states: bytearray | None = None) -> None:
+    """Raise BackupError with all results of `Db.check`. `db` is the snapshot file at `path`, or a copy of it."""
+    errors = (CorruptError(path, page_offset(db, problem), problem) for problem in db.check(states))
+    raise_if_corrupt(map(str, errors), f"\n{_USE_ANOTHER}")
+
+
+def raise_if_corrupt(problems: Iterable[str], advice: str = "") -> None:
     """Raise BackupError, with the text of etcd's `snapshot status`, if there are any problems."""
     found = list(problems)
     if found:
-        raise BackupError(f"snapshot file integrity check failed. {len(found)} errors found.\n" + "\n".join(found))
+        listed = "\n".join(found)
+        raise BackupError(f"snapshot file integrity check failed. {len(found)} errors found.\n{listed}{advice}")
+
+
+def without_path(error: CorruptError) -> str:
+    """Format an error for a message that names the file itself."""
+    return f"offset {error.offset}: {error.text}" if error.offset >= 0 else error.text
 
 
 def explain(error: Exception) -> str:

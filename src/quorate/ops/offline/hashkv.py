@@ -11,7 +11,7 @@ from quorate.mvcc.hash import RevisionHash, RevisionHasher
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import check_key, is_tombstone, main_of, sub_of
-from quorate.ops.offline.files import BackupError, leaves, meta_value, reading, require_file
+from quorate.ops.offline.files import BackupError, leaves, meta_value, reading, require_file, require_intact
 from quorate.storage.bolt.cursor import ListCursor
 from quorate.storage.bolt.tree import Tree
 from quorate.storage.bolt.tx import ReadTx
@@ -21,7 +21,8 @@ from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_
 def hash_kv(disk: Disk, path: str, revision: int, log: Log) -> RevisionHash:
     """Return the hash up to a revision, 0 for the last one. Raises BackupError, CorruptError, OSError."""
     require_file(disk, path)
-    with reading(disk, path, log) as (_, tx):
+    with reading(disk, path, log) as (db, tx):
+        require_intact(db)
         tree = tx.bucket(KEY)
         compacted = max(_meta_revision(tx, SCHEDULED_COMPACT_REV), _meta_revision(tx, FINISHED_COMPACT_REV))
         index = KeyIndex()

@@ -17,7 +17,7 @@ from quorate.interfaces import Disk, Log
 from quorate.membership.member import Member, member_json
 from quorate.membership.v2store import Membership, decode_v2store, encode_v2store
 from quorate.ops.offline.contents import newest_snap, write_wal
-from quorate.ops.offline.files import BackupError, Paths, change, reading, require_file
+from quorate.ops.offline.files import BackupError, Paths, change, reading, require_file, require_intact
 from quorate.raft.types import ENTRY_CONF_CHANGE, ConfState, Entry, Snapshot
 from quorate.server.boot.wal import read_wal
 from quorate.server.shared.entry import CLUSTER_MEMBER_ATTR_SET, V2, parse_entry
@@ -101,8 +101,8 @@ def _save_db(
 ) -> None:
     if with_v3:
         try:
-            with reading(disk, source.db, log, wait=False) as (_, tx):
-                tx.check_top_level()
+            with reading(disk, source.db, log, wait=False) as (db, tx):
+                require_intact(db)
                 new = disk.open(target.db, create=True, mode=0o600)
                 try:
                     offset = 0

@@ -11,7 +11,16 @@ from typing import Final
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log
 from quorate.membership.version import V3_5, V3_6, Version, parse_version, storage_steps
-from quorate.ops.offline.files import BackupError, Paths, change, explain, meta_value, reading, require_file
+from quorate.ops.offline.files import (
+    BackupError,
+    Paths,
+    change,
+    explain,
+    meta_value,
+    reading,
+    require_file,
+    require_intact,
+)
 from quorate.raft.types import ENTRY_NORMAL
 from quorate.server.boot.wal import read_wal
 from quorate.server.shared.entry import DOWNGRADE_VERSION_TEST, parse_entry
@@ -73,7 +82,8 @@ def migrate(disk: Disk, data_dir: str, target: Version, force: bool, log: Log) -
 
 
 def _stored_version(disk: Disk, path: str, log: Log) -> Version:
-    with reading(disk, path, log) as (_, tx):
+    with reading(disk, path, log) as (db, tx):
+        require_intact(db)
         stored, term = meta_value(tx, STORAGE_VERSION), meta_value(tx, TERM)
     if stored:
         try:

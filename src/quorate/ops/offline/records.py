@@ -1,4 +1,4 @@
-"""Checks the `key` bucket revision by revision, to find corruption that bbolt cannot detect (pages have no checksums).
+"""Checks the `key` bucket revision by revision, for stale pages and for corruption in pages without checksums.
 
 Every etcd version follows these rules, so a violation means corruption:
 
@@ -11,7 +11,7 @@ Every etcd version follows these rules, so a violation means corruption:
 - Keys that were converted from v2 break the last two rules; see `mvcc.converted`.
 - An empty record exists only where `--bump-revision` wrote one, which also compacted up to that revision.
 
-Not detected: changed bytes in a value or a lease ID, or in a key that has only one record.
+Not detected here: changed bytes in a value or a lease ID, or in a key that has only one record.
 Source: etcd's server/storage/mvcc/kvstore.go and kvstore_txn.go.
 """
 

@@ -30,7 +30,17 @@ from quorate.membership.version import SERVER_VERSION, check_not_downgraded, par
 from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.file_origin import FileOrigin, member_urls
-from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
+from quorate.ops.offline.files import (
+    COPY_BYTES,
+    BackupError,
+    Paths,
+    change,
+    check_snapshot_pages,
+    join,
+    leaves,
+    raise_if_corrupt,
+    reading,
+)
 from quorate.ops.offline.records import RecordCheck
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import ORIGIN, RESTORING
@@ -193,7 +203,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
         cluster = Cluster.from_initial(log, parse_initial_cluster(options.initial_cluster), token)
     with reading(disk, paths.db, log) as (db, tx):
         states = all_free(db.meta.high_water)
-        raise_if_corrupt(db.check(states))
+        check_snapshot_pages(db, options.path, states)
         if found != digest:
             _check_records(tx)
         _check_versions(tx)
@@ -286,7 +296,7 @@ def _check_versions(tx: ReadTx) -> None:
 
 
 def _load_problem(tx: ReadTx) -> str:
-    """Return why a member would refuse to start with this database, or "". A checksum covers only the transfer."""
+    """Return why a member would refuse to start with this database, or "". Checksums cannot see a wrong apply."""
     try:
         check_loads(tx)
     except CorruptError as error:

@@ -12,7 +12,7 @@ from google_crc32c import extend
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, Log
-from quorate.ops.offline.files import COPY_BYTES, BackupError, leaves, meta_value, raise_if_corrupt, reading
+from quorate.ops.offline.files import COPY_BYTES, BackupError, check_snapshot_pages, leaves, meta_value, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.storage.bolt.page import BUCKET_FLAG
 from quorate.storage.schema import KEY, STORAGE_VERSION
@@ -65,7 +65,7 @@ def snapshot_status(disk: Disk, path: str, log: Log) -> Status:
         log.warn("snapshot/v3_snapshot.go", text, path=path)
     status = Status()
     with reading(disk, path, log) as (db, tx):
-        raise_if_corrupt(db.check())
+        check_snapshot_pages(db, path)
         status.total_size = tx.size
         status.version = (meta_value(tx, STORAGE_VERSION) or b"").decode("utf-8", "replace")
         check = RecordCheck.of(tx)

@@ -5,7 +5,7 @@ WAL records them), the database and any received ones (pages, schema, records), 
 finding has a location and advice. A NOTE is informational. BAD means that a member would fail to start, or would start
 with lost or wrong data.
 
-bbolt pages have no checksums, so changed bytes in a value, a password or a lease ID are not detected. To find changed
+Pages that etcd wrote have no checksums, so a changed value, password or lease ID is not detected there. To find such
 values, compare the HashKV with another member's (`etcdutl hashkv`, `etcdctl endpoint hashkv`).
 """
 
@@ -51,7 +51,7 @@ def verify_file(disk: Disk, path: str) -> VerifyReport:
         report.add_error(error, path, _USE_ANOTHER)
         return report
     if at < 0:
-        advice = "restore it with --skip-hash-check if it was copied from a data directory; such a copy has no checksum"
+        advice = "restore it with --skip-hash-check if it was copied from a data directory; such a copy has none"
         report.add(NOTE, path, -1, "file has no SHA-256 checksum", advice)
     elif not matches:
         report.add(BAD, path, at, "SHA-256 checksum mismatch", f"{_USE_ANOTHER}; {_SKIP_HASH_CHECK}")

@@ -1,7 +1,7 @@
 """Takes a full snapshot and uploads it.
 
 The protocol does not say which revision a snapshot has, and its name needs that. So the snapshot passes through a
-temporary file, where its last revision is looked up.
+temporary file, where its pages are verified and its last revision is looked up.
 """
 
 import hashlib
@@ -22,6 +22,7 @@ from quorate.ops.backup.database import Database
 from quorate.ops.backup.errors import FullError
 from quorate.ops.backup.objects import Snapshot, history_cluster, snapshot_name
 from quorate.ops.backup.store import CHUNK_BYTES
+from quorate.ops.offline.files import without_path
 from quorate.proto import rpc_pb2 as pb
 
 SPACE_FACTOR: Final = 2  # the snapshot and its compressed form exist together
@@ -37,16 +38,20 @@ async def take_snapshot(client: Client, writer: Writer, reason: str) -> Snapshot
     await client.range(b"\0", count_only=True)  # the member has applied all that the agent has seen
     writer.scratch.require(SPACE_FACTOR * status.dbSize)
     with writer.scratch.file() as plain:
-        return await upload_snapshot(writer, plain, await _download(client, plain, writer), reason, received)
+        taken = await _download(client, plain, writer)
+        try:
+            return await upload_snapshot(writer, plain, taken, reason, received)
+        except CorruptError as error:
+            raise SnapshotError(
+                f"the member at {client.channel.endpoint} sent a corrupt snapshot: {without_path(error)}; if this "
+                "repeats, its database is damaged: replace that member"
+            ) from None
 
 
 async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reason: str, oldest: int) -> Snapshot:
-    """Upload a snapshot file of at least the revision `oldest`, and close it."""
+    """Upload a snapshot file of at least the revision `oldest`, and close it. Raises CorruptError too."""
     with writer.scratch.file() as packed, writer.scratch.file() as spare:
-        try:
-            revision, size = await writer.host.in_thread(_compress, plain, packed)
-        except CorruptError as error:
-            raise SnapshotError(f"the member sent a corrupt snapshot: {error.text}") from None
+        revision, size = await writer.host.in_thread(_compress, plain, packed)
         if revision < oldest:
             raise EtcdError(errors.UNAVAILABLE, f"the member sent a snapshot of revision {revision}, which is too old")
         await writer.host.in_thread(plain.close)
@@ -99,7 +104,7 @@ async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:
 
 
 def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:
-    """Compress a snapshot and check its checksum. Return its revision and its size."""
+    """Compress a snapshot and verify it. Return its revision and its size."""
     size = left = plain.seek(0, 2) - DIGEST_BYTES
     digest = hashlib.sha256()
     plain.seek(0)
@@ -112,4 +117,5 @@ def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:
             raise CorruptError("snapshot", size, "SHA-256 checksum mismatch")
         target.write(digest.digest())
     with closing(Database(plain, "snapshot")) as database:
+        database.verify()  # upstream etcd and earlier releases send damaged pages with a matching SHA-256
         return database.revision, size

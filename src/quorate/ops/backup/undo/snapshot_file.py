@@ -5,6 +5,7 @@ from contextlib import ExitStack, closing, contextmanager
 from typing import IO
 
 from quorate.base.snapshot_file import has_digest
+from quorate.base.units import human_bytes
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
 from quorate.membership.member import parse_hex_id, parse_member_json
@@ -14,11 +15,12 @@ from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.wal_ahead import unapplied_writes
-from quorate.ops.offline.files import reading
+from quorate.ops.offline.files import page_offset, reading, without_path
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import check_digest
 from quorate.storage import schema
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
+from quorate.storage.bolt.reach import Reach
 
 
 class SnapshotFile:
@@ -30,7 +32,7 @@ class SnapshotFile:
         self.oldest_revision = max(database.compact_revision, 1)
         self.members = _members_of(path, database)
         self.has_checksum = has_checksum
-        self.warnings = [] if has_checksum else [_no_checksum(path)]
+        self.warnings: list[str] = []
         self.progress = progress
         self._disk = disk
         self._database = database
@@ -89,6 +91,8 @@ def open_snapshot_file(disk: Disk, path: str, progress: Progress) -> Iterator[Sn
             if schema.KEY not in database.bucket_names:
                 raise ArchiveError(f"{path} is a bbolt database, but not one of etcd")
             snapshot = SnapshotFile(disk, path, database, has_checksum, progress)
+            if not has_checksum:
+                snapshot.warnings.append(_copy_warning(db))
             snapshot.check_records()
         except BlockingIOError:
             raise ArchiveError(
@@ -100,7 +104,7 @@ def open_snapshot_file(disk: Disk, path: str, progress: Progress) -> Iterator[Sn
                     f"{path} is not a file from `etcdctl snapshot save`, nor a member's member/snap/db; if it is "
                     "compressed or encrypted, unpack it first"
                 ) from None
-            raise ArchiveError(f"{path} is corrupt: {error.text}; use another snapshot") from None
+            raise ArchiveError(f"{path} is corrupt: {without_path(error)}; use another snapshot") from None
         yield snapshot
 
 
@@ -121,7 +125,7 @@ def _check_pages(db: Db, file: IO[bytes]) -> None:
         if isinstance(why := meta_at(file, offset), str):
             raise CorruptError(db.path, offset, why)
     for problem in db.check():
-        raise CorruptError(db.path, -1, problem)
+        raise CorruptError(db.path, page_offset(db, problem), problem)
     db.evict_map()
 
 
@@ -134,8 +138,14 @@ def _members_of(path: str, database: Database) -> dict[int, str]:
         raise CorruptError(path, -1, "its list of members is malformed") from None
 
 
-def _no_checksum(path: str) -> str:
-    return (
-        f"{path} has no checksum, so a changed byte in a key or value would go unnoticed. If it was copied without "
-        "its WAL from a member that was killed, it may also lack the last writes"
-    )
+def _copy_warning(db: Db) -> str:
+    """Return the warning about a file without a SHA-256 checksum."""
+    reach = Reach(db.pages, db.meta)
+    while reach.step(db.meta.high_water):
+        pass
+    db.evict_map()
+    text = f"{db.path} may lack the last writes if it was copied without its WAL from a member that was killed"
+    if reach.unprotected:
+        size = human_bytes(reach.unprotected)
+        text += f". {size} of it has no checksums, so a changed byte in a key or value there would go unnoticed"
+    return text
