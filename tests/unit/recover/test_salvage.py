@@ -12,7 +12,6 @@ from quorate.interfaces import NullLog
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key
 from quorate.ops.offline.files import BackupError, Paths, change
-from quorate.ops.offline.recover import install, salvage
 from quorate.ops.offline.recover.install import Options, copy_path, recover, replay_in_place
 from quorate.ops.offline.recover.plan import DEFAULT_BUMP, Plan, make_plan
 from quorate.ops.offline.recover.replay import replay
@@ -20,12 +19,10 @@ from quorate.ops.offline.recover.report import decode_report, encode_report
 from quorate.ops.offline.recover.survivor import Damage, inspect
 from quorate.ops.offline.verify import verify_directory
 from quorate.raft.types import ConfState, Snapshot
-from quorate.server.boot.bootstrap import Bootstrap
 from quorate.server.boot.damage import is_damage
 from quorate.sim.disk import PowerCut, SimDisk
-from quorate.storage.schema import KEY
+from quorate.storage.schema import KEY, LEASE
 from quorate.storage.snapfile import save, snap_db_name
-from quorate.storage.wal import WalOptions
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.data_directories import DB, SEGMENT, database, member, restored, write
 from tests.support.fakes.loop import SECOND
@@ -37,22 +34,7 @@ COUNT = 20
 OLD = 8  # the number of keys in the old database
 QUARANTINE = "d/member/snap/quarantine"
 
-
-@pytest.fixture(autouse=True)
-def small_wal_segments(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Preallocate 32 kB instead of 64 MB, because a recovery copies and scans whole segments."""
-    size, write_wal = 32 << 10, salvage.write_wal
-
-    def write_small(disk: SimDisk, directory: str, *rest: object) -> None:
-        write_wal(disk, directory, *rest)  # type: ignore[arg-type]
-        for name in disk.list_dir(directory):
-            file = disk.open(f"{directory}/{name}")
-            file.truncate(size)
-            file.close()
-
-    monkeypatch.setattr(Bootstrap, "_wal_options", lambda self: WalOptions(self.loop.monotonic_ns, False, size))
-    monkeypatch.setattr(install, "SEGMENT_BYTES", size)
-    monkeypatch.setattr(salvage, "write_wal", write_small)
+pytestmark = pytest.mark.usefixtures("short_segments")
 
 
 def written() -> SimDisk:
@@ -84,6 +66,14 @@ def zeroed_database(disk: SimDisk) -> None:
 
 def invalid_record(disk: SimDisk) -> None:
     disk.write(DB, disk.content(DB).replace(b"\n\x05key03", b"\xff\xffkey03"))
+
+
+def zeroed_lease_bucket(disk: SimDisk) -> None:
+    """Add a page outside the bucket `key` and zero it, so that only the WAL can be used."""
+    change(disk, DB, NullLog(), lambda tx: tx.create_bucket(LEASE).put(bytes(8), b"<lease>" * 200))
+    content = disk.content(DB)
+    at = content.index(b"<lease>") // 4096 * 4096
+    disk.write(DB, content[:at] + bytes(4096) + content[at + 4096 :])
 
 
 def flipped_key(disk: SimDisk) -> None:
@@ -140,7 +130,7 @@ CASES = {
     "entries up to a cut": ([old_database, cut_wal], 15, True),
     "WAL alone up to a flipped entry": ([zeroed_database, flipped_entry(12)], 12, True),
     "flipped key": ([invalid_record, flipped_key], COUNT, False),
-    "key that only the database has": ([invalid_record, foreign_record(b"foreign", 2)], COUNT, True),
+    "key that only the database has": ([foreign_record(b"foreign", 2), zeroed_lease_bucket], COUNT, True),
     "revision that only the database has": ([foreign_record(b"key00", COUNT + 2)], COUNT, True),
     "received database": ([zeroed_database, zeroed_sector, old_received_database], COUNT, False),
 }

@@ -16,6 +16,7 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
 from quorate.cli.quorate.recover.running import check_running
+from quorate.cli.quorate.recover.snapshot_file import run_on_file
 from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.errors import CorruptError
 from quorate.membership.member import parse_urls
@@ -31,10 +32,20 @@ _NOT_FOR_REPORTS = ("report", "bump-revision", "copy-dir", "peer-urls", "dry-run
 
 def run(context: Context) -> None:
     """Recover from quorum loss, or write a report."""
-    context.expect(0, "recover accepts no arguments; use --data-dir DIR")
+    if len(context.args) > 1:
+        raise bad_args("recover accepts one snapshot file, or --data-dir DIR")
     wants_json = simple_or_json(context)
+    if context.number("bump-revision") > MAX_BUMP:
+        raise bad_args(f"--bump-revision must be at most {MAX_BUMP}")
+    if context.args:
+        with _explained("Use another backup"):
+            run_on_file(context, context.args[0], wants_json)
+        return
     _check_flags(context)
-    with _explained(any(context.strings("wal-dir"))):
+    advice = "Check the directory with `quorate utl verify`, and recover from another survivor or from a backup"
+    if any(context.strings("wal-dir")):
+        advice = f"This also happens if --wal-dir belongs to another member, so check that first. {advice}"
+    with _explained(advice):
         local = _inspect_all(context)
         if "write-report" in context.changed:
             _write_report(context, local)
@@ -73,6 +84,7 @@ def _recover(context: Context, plan: Plan, wants_json: bool) -> None:
     check(disk, plan.best, options)
     copy = copy_path(plan.best, options)
     facts = {"mayLoseWrites": plan.may_lose_writes, "bumpRevision": options.bump, "copy": copy}
+    facts |= text.loss_facts(plan.best.loss) if plan.best.loss else {}
     warning, is_running = check_running(context, plan, options.peer_urls)
     if _is_confirmed(context, plan, text.plan(plan, options, copy), facts, wants_json, warning):
         revision = recover(disk, plan, options)
@@ -99,11 +111,9 @@ def _is_confirmed(
 def _check_flags(context: Context) -> None:
     data_dirs, wal_dirs = context.strings("data-dir"), context.strings("wal-dir")
     if not data_dirs or "" in data_dirs:
-        raise bad_args("recover needs --data-dir DIR, the data directory of a stopped member")
+        raise bad_args("recover needs --data-dir DIR, the data directory of a stopped member, or a snapshot file")
     if wal_dirs and len(wal_dirs) != len(data_dirs):
         raise bad_args('give one --wal-dir for each --data-dir, in the same order; use --wal-dir="" for the default')
-    if context.number("bump-revision") > MAX_BUMP:
-        raise bad_args(f"--bump-revision must be at most {MAX_BUMP}")
     if "write-report" in context.changed:
         if not context.text("write-report"):
             raise bad_args("--write-report needs a file name, or - for stdout")
@@ -136,16 +146,13 @@ def _owner_setter(paths: Paths) -> Callable[[str], None]:
 
 
 @contextmanager
-def _explained(has_wal_dir: bool) -> Iterator[None]:
+def _explained(damage_advice: str) -> Iterator[None]:
     try:
         yield
     except (BackupError, StartError) as error:
         raise ExitError(ERROR, clean(str(error))) from None
     except CorruptError as error:
-        advice = "Check the directory with `quorate utl verify`, and recover from another survivor or from a backup"
-        if has_wal_dir:
-            advice = f"This also happens if --wal-dir belongs to another member, so check that first. {advice}"
-        raise ExitError(ERROR, clean(f"{error}. {advice}")) from None
+        raise ExitError(ERROR, clean(f"{error}. {damage_advice}")) from None
     except BrokenPipeError:
         raise
     except OSError as error:

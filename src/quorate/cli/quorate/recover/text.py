@@ -1,11 +1,15 @@
 """The output of `quorate recover`. Names, URLs and paths come from files, so they are cleaned and shell-quoted."""
 
+import base64
 import textwrap
 
+from quorate.base.gotext import quote
 from quorate.base.shell import shell_word
 from quorate.cli.framework.terminal import clean, columns
+from quorate.cli.quorate.shared.hints import plural
 from quorate.membership.member import Member, hex_id
 from quorate.ops.offline.recover.install import Options
+from quorate.ops.offline.recover.loss import Loss, LostRevisions
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.survivor import Survivor
 from quorate.storage.snapfile import QUARANTINE_FILE
@@ -125,6 +129,7 @@ def plan(plan: Plan, options: Options, copy: str) -> str:
     steps = [f"Keep a copy of the old data in {copy}"]
     if best.damage:
         source = f"the database member/snap/{best.damage.base} and the WAL" if best.damage.base else "the WAL alone"
+        source = f"the intact records of {source}" if best.loss else source
         steps.append(f"Rebuild the data up to Raft index {best.last_index} from {source}.")
     if count := best.last_index - best.commit_index:
         entries = "the last entry, which" if count == 1 else f"the last {count} entries, which"
@@ -134,11 +139,68 @@ def plan(plan: Plan, options: Options, copy: str) -> str:
     if plan.former_members:
         steps.append(f"Remove {_names(plan.former_members)}.")
     if options.bump:
-        steps.append(
-            f"Raise the revision by {options.bump} and compact the history, so that watchers such as Kubernetes read "
-            "their keys again. --bump-revision=0 keeps the revision and the history."
-        )
-    return _list("Plan", steps) + _list("What may be lost", _losses(plan)) + _list("Warnings", _warnings(plan, options))
+        steps.append(_bump_step(options.bump, best.loss))
+    losses = _list("What may be lost", _losses(plan)) + (_lost_records(best.loss, True) if best.loss else "")
+    return _list("Plan", steps) + losses + _list("Warnings", _warnings(plan, options))
+
+
+def _bump_step(bump: int, loss: Loss | None) -> str:
+    optional = "" if loss and loss.has_lost_records else " --bump-revision=0 keeps the revision and the history."
+    return (
+        f"Raise the revision by {bump} and compact the history, so that watchers such as Kubernetes read their keys "
+        f"again.{optional}"
+    )
+
+
+def _lost_records(loss: Loss, has_wal: bool) -> str:
+    """Return the lists of keys and revisions. Their lines are not wrapped, because a key may have spaces."""
+    unless = ", unless the WAL has a later write" if has_wal else ""
+    sections = {
+        f"These keys are deleted, because their latest record is damaged{unless}:": list(map(quote, loss.deleted)),
+        "These keys are deleted, because their lease no longer exists:": list(map(quote, loss.expired)),
+        "Records of these revisions are lost, and their keys are not known for certain. A key that they changed may be "
+        "missing or stale, and a key that they deleted may be back:": list(map(_revisions, loss.revisions)),
+    }
+    text = "".join(
+        _wrapped(title) + "".join(f"  {clean(line)}\n" for line in lines) + "\n"
+        for title, lines in sections.items()
+        if lines
+    )
+    if loss.has_lost_records and not text:
+        text = "Only old versions of keys are damaged. No current value is lost.\n\n"
+    if loss.unprotected_pages:
+        pages = plural(loss.unprotected_pages, "page")
+        text += _wrapped(f"The records of {pages} without checksums are kept unverified, and may be wrong.") + "\n"
+    return text
+
+
+def _revisions(lost: LostRevisions) -> str:
+    if lost.last != lost.first:
+        return f"{lost.first} and any later ones" if lost.last is None else f"{lost.first} to {lost.last}"
+    return f"{lost.first}, whose key reads as {quote(lost.reads_as)}" if lost.reads_as else str(lost.first)
+
+
+def loss_facts(loss: Loss) -> dict[str, object]:
+    """Return the JSON fields for a damaged database. Keys are in base64, as in etcd's JSON."""
+    return {
+        "deletedKeys": [base64.b64encode(key).decode() for key in loss.deleted + loss.expired],
+        "lostRevisions": [
+            {"first": each.first, "last": each.last, "unconfirmedKey": base64.b64encode(each.reads_as).decode()}
+            for each in loss.revisions
+        ],
+        "unverifiedPages": loss.unprotected_pages,
+    }
+
+
+def file_plan(loss: Loss, target: str, bump: int) -> str:
+    """Return what the recovery of a snapshot file will do, and what is lost."""
+    steps = [f"Write a new snapshot with {plural(loss.keys, 'key')} to {target}", "Leave the damaged file as it is."]
+    steps += [_bump_step(bump, loss)] if bump else []
+    return _list("Plan", steps) + (_lost_records(loss, False) or "All records match their checksums.\n\n")
+
+
+def file_recovered(target: str, revision: int) -> str:
+    return _wrapped(f"Wrote {target} at revision {revision}. Restore it as any other snapshot.")
 
 
 def replay_plan(plan: Plan, copy: str) -> str:

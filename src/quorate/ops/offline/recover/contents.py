@@ -16,6 +16,7 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
 from quorate.ops.offline.files import leaves, reading
 from quorate.ops.offline.records import RecordCheck
+from quorate.ops.offline.recover.loss import Loss
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.proto.rpc_pb2 import AlarmRequest
 from quorate.raft.codec import decode_entry
@@ -47,17 +48,21 @@ class Contents:
         return all(self.samples[each] == other.samples[each] for each in common) if common else None
 
 
-def read_contents(disk: Disk, db_path: str, unapplied: list[Entry], samples: dict[str, int]) -> Contents:
+def read_contents(
+    disk: Disk, db_path: str, unapplied: list[Entry], samples: dict[str, int], loss: Loss | None = None
+) -> Contents:
     """Summarize a database ("": none) and the entries after it. Raises CorruptError, ValueError, OSError."""
     records = RecordCheck(1)
     alarms: set[tuple[int, int]] = set()
     if db_path:
         with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
             records = RecordCheck.of(tx)
-            for scan in leaves(tx.bucket(schema.KEY)):
+            for scan in leaves(tx.bucket(schema.KEY)) if loss is None else ():
                 records.add(scan.keys, scan.values)
             alarms = {schema.decode_alarm(key) for scan in leaves(tx.bucket(schema.ALARM)) for key in scan.keys}
-    revision = max(records.revision, records.compacted)
+    revision, keys = (
+        (loss.revision, loss.keys) if loss else (max(records.revision, records.compacted), len(records.live))
+    )
     has_writes = revision > 1
     for request in map(_request, unapplied):
         has_writes = has_writes or request.HasField("put") or request.HasField("txn")
@@ -67,7 +72,7 @@ def read_contents(disk: Disk, db_path: str, unapplied: list[Entry], samples: dic
             alarms.discard((request.alarm.memberID, request.alarm.alarm))
     named = [(member_id, _ALARM_NAMES[kind]) for member_id, kind in sorted(alarms) if kind in _ALARM_NAMES]
     is_invalid = bool(records.malformed or records.problems)
-    return Contents(revision, len(records.live), has_writes, is_invalid, named, samples)
+    return Contents(revision, keys, has_writes, is_invalid, named, samples)
 
 
 def _request(entry: Entry) -> InternalRaftRequest:

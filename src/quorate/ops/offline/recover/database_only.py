@@ -12,12 +12,12 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import key_value_fields
 from quorate.mvcc.revision import check_key, main_of
-from quorate.ops.offline.files import leaves, reading
+from quorate.ops.offline.files import reading
+from quorate.ops.offline.recover.loss import record_leaves
 from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
 from quorate.raft.types import ENTRY_NORMAL, Entry
 from quorate.server.apply.v2_entries import writes_v2_key
 from quorate.server.shared import entry as kinds
-from quorate.storage import schema
 
 CONVERTED_KEYS: Final = (
     "The member has had keys of the v2 API. Any keys that `etcdctl migrate` converted from them cannot be recovered."
@@ -53,10 +53,10 @@ def _puts(request: object) -> Iterator[PutRequest]:
 
 
 def _readable_puts(disk: Disk, db_path: str) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield the revision, key and value of each consistent put, up to the first unreadable page."""
+    """Yield the revision, key and value of each consistent put, up to the first unreadable branch page."""
     with suppress(CorruptError, FileNotFoundError), reading(disk, db_path, NullLog(), wait=False) as (_, tx):
-        for scan in leaves(tx.bucket(schema.KEY)):
-            for revision, record in zip(scan.keys, scan.values, strict=True):
+        for leaf in record_leaves(tx):
+            for revision, record in ((each.key, each.value) for each in leaf.elements if each.is_intact):
                 with suppress(CorruptError, ValueError):
                     check_key(revision)
                     key, _, mod, _, value, _ = key_value_fields(record)

@@ -26,8 +26,10 @@ from quorate.interfaces import LOCK_FLOCK, Disk, NullLog
 from quorate.membership.member import Member, hex_id, member_json
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, raise_if_corrupt, reading
+from quorate.ops.offline.recover.loss import Loss
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.replay import replay
+from quorate.ops.offline.recover.rewrite import drop_lost_keys
 from quorate.ops.offline.recover.salvage import rebuild
 from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect
 from quorate.ops.offline.restore import bump_revision
@@ -76,11 +78,15 @@ def check(disk: Disk, survivor: Survivor, options: Options) -> None:
             f"member {hex_id(survivor.member_id)}{owner} was removed from its cluster, so the other members may have "
             "much newer data. To recover from it anyway, give its peer URL with --peer-urls"
         )
+    check_bump(survivor.loss, options.bump)
     paths, kept = survivor.paths, copy_path(survivor, options)
     size = _size(disk, paths)
     copied = 0 if disk.exists(kept) else size - _size(disk, Paths(f"{kept}.tmp"))
     # The replay preallocates a WAL segment, and the database grows by what it applies.
     scratch = size + 2 * SEGMENT_BYTES - _size(disk, Paths(f"{paths.member}/{_SCRATCH}"))
+    if survivor.loss:  # the scratch database is copied once more
+        with closing(disk.open(paths.db, read_only=True)) as file:
+            scratch += file.size()
     if not options.copy_dir:
         _require_space(disk, paths.member, copied + scratch, "keep the copy on another file system with --copy-dir")
         return
@@ -88,6 +94,12 @@ def check(disk: Disk, survivor: Survivor, options: Options) -> None:
         raise BackupError(f"--copy-dir {options.copy_dir} does not exist; create it first")
     _require_space(disk, options.copy_dir, copied, "choose another --copy-dir")
     _require_space(disk, paths.member, scratch, "move the data directory to a larger file system")
+
+
+def check_bump(loss: Loss | None, bump: int) -> None:
+    """Raise BackupError if records are lost, and the history would be kept."""
+    if loss and loss.has_lost_records and not bump:
+        raise BackupError("records are lost, so the history cannot be kept; run the command without --bump-revision=0")
 
 
 def _require_space(disk: Disk, path: str, needed: int, advice: str) -> None:
@@ -208,6 +220,9 @@ def _build(disk: Disk, plan: Plan, options: Options, scratch: Paths) -> tuple[Sn
     """Make the scratch database that of the one-member cluster. Return its Raft snapshot and its revision."""
     survivor = plan.best
     replayed = replay(disk, scratch.data_dir, survivor.last_index)
+    if survivor.loss and survivor.loss.has_lost_records:
+        assert options.bump, "the history must be compacted"
+        drop_lost_keys(disk, scratch.db, survivor.loss)
     old = replayed.membership
     known = old.members.get(survivor.member_id) or Member(survivor.member_id, [])
     own = Member(known.id, options.peer_urls or known.peer_urls, known.name, known.client_urls)

@@ -1,4 +1,4 @@
-"""The report on survivors, which carries them to another machine as JSON. It holds no keys or values.
+"""The report on survivors, which carries them to another machine as JSON. It names no key but a damaged one.
 
 IDs are hexadecimal strings, because many JSON tools round large numbers. Unknown fields are ignored.
 """

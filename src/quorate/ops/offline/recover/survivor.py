@@ -14,6 +14,7 @@ from quorate.ops.offline.contents import read_snap
 from quorate.ops.offline.files import BackupError, Paths, meta_value, reading
 from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
+from quorate.ops.offline.recover.loss import REFUSED, Loss, check_pages
 from quorate.raft.types import ENTRY_CONF_CHANGE, Entry, HardState, Snapshot
 from quorate.server.apply.shadow import Shadow
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
@@ -36,6 +37,7 @@ class Damage:
     is_replayable: bool = False  # the database is only old, and the WAL is intact
     missing: str = ""  # describes the writes that may be lost; "" if there are none
     base: str = "db"  # the database in `snap` to which the entries are applied; "" for an empty one
+    loss: Loss | None = None  # set if that database is damaged; a report leaves it out, because it names keys
 
 
 @dataclass(frozen=True)
@@ -80,6 +82,10 @@ class Survivor:
     def missing_writes(self) -> str:
         """The description of the writes that damage may have destroyed, or ""."""
         return self.damage.missing if self.damage else ""
+
+    @property
+    def loss(self) -> Loss | None:
+        return self.damage.loss if self.damage else None
 
     @property
     def alarms(self) -> list[tuple[int, str]]:
@@ -147,9 +153,12 @@ def _inspect(disk: Disk, host: str, paths: Paths) -> Survivor:
     start = WalSnapshot() if newest is None else WalSnapshot(newest.index, newest.term, newest.conf_state)
     damage = None
     if stored.index < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
+        with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
+            check_pages(tx)  # if it is damaged, an interrupted recovery must be completed
         db_path, stored = received, _read_database(disk, received)  # a start would install it
     with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
         check_loads(tx)
+        check_pages(tx)
         if stored.index < start.index or (stored.index == 0 and any(each.index for each in snapshots)):
             is_own = db_path == paths.db and newest is not None
             earlier = replay_start(disk, paths.snap, paths.wal, tx, snapshots) if is_own else None
@@ -194,23 +203,31 @@ def _inspect_damaged(disk: Disk, host: str, paths: Paths, diagnosis: str, peer_u
     ids = salvage.identify(disk, paths, scan, saved, peer_urls)
     contents = WalContents(encode_metadata(*ids), HardState(scan.term, 0, scan.commit), saved.entries)
     start = WalSnapshot(saved.stored.index, saved.stored.term)
-    found = _survivor(disk, host, paths, saved.base and f"{paths.snap}/{saved.base}", saved.stored, start, contents)
+    db_path = saved.base and f"{paths.snap}/{saved.base}"
+    found = _survivor(disk, host, paths, db_path, saved.stored, start, contents, saved.loss)
     missing = salvage.missing_writes(disk, paths, scan, saved)
     if missing and found.is_blank and not saved.base:
         raise _nothing_left(paths, diagnosis)
-    return replace(found, damage=Damage(diagnosis, missing=missing, base=saved.base))
+    return replace(found, damage=Damage(diagnosis, missing=missing, base=saved.base, loss=saved.loss))
 
 
 def _nothing_left(paths: Paths, diagnosis: str) -> BackupError:
     return BackupError(
-        f"{diagnosis}. Nothing can be saved from {paths.data_dir}: it has no intact database, and its WAL lacks "
-        "the cluster's first writes. Nothing was changed. Use another survivor, or restore a backup "
+        f"{diagnosis}. Nothing can be saved from {paths.data_dir}: its WAL lacks the cluster's first writes, "
+        f"and it has no usable database ({REFUSED}). Nothing was changed. Use another survivor, or restore a backup "
         "(see `quorate restore --help`)"
     )
 
 
 def _survivor(
-    disk: Disk, host: str, paths: Paths, db_path: str, stored: StoredState, start: WalSnapshot, contents: WalContents
+    disk: Disk,
+    host: str,
+    paths: Paths,
+    db_path: str,
+    stored: StoredState,
+    start: WalSnapshot,
+    contents: WalContents,
+    loss: Loss | None = None,
 ) -> Survivor:
     """Describe a database and the log after `start`."""
     member_id, cluster_id = read_metadata(contents.metadata, paths.wal)
@@ -234,7 +251,7 @@ def _survivor(
         commit_index=commit,
         members=sorted(memberships(stored.membership, changes)[-1].members.values(), key=lambda each: each.id),
         is_changing=any(each.index > commit for each in changes),
-        contents=read_contents(disk, db_path, unapplied, sample_log(disk, paths.wal, last_index)),
+        contents=read_contents(disk, db_path, unapplied, sample_log(disk, paths.wal, last_index), loss),
     )
 
 
