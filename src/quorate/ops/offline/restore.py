@@ -197,7 +197,8 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     disk.make_dirs(paths.snap)
     found = _copy(disk, options.path, paths.db, size, options.progress)
     if not options.skip_hash_check and found != digest:
-        raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}")
+        advice = "Use another snapshot. If no intact copy is left, see `quorate recover --help`."
+        raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}\n{advice}")
     if options.ids_from_file:
         token = for_state(options, found, options.bump_revision).initial_cluster_token
         cluster = Cluster.from_initial(log, parse_initial_cluster(options.initial_cluster), token)

@@ -32,6 +32,7 @@ from quorate.storage.wal_record import SNAPSHOT, STATE, WalSnapshot, decode_wal_
 
 _IGNORED: Final = "start the member as usual, which ignores this file; this is normal after a crash"
 _USE_ANOTHER: Final = "copy the file again, use another backup, or take a new snapshot"
+_RECOVER: Final = f"{_USE_ANOTHER}; if no intact copy is left, `quorate recover FILE` saves the keys that are intact"
 _COMPACT: Final = (
     "the cluster had this record too; restore the file without --bump-revision, or with --bump-revision=1000000000 "
     "--mark-compacted, and then check this key"
@@ -55,7 +56,7 @@ def verify_file(disk: Disk, path: str) -> VerifyReport:
         report.add(NOTE, path, -1, "file has no SHA-256 checksum", advice)
     elif not matches:
         report.add(BAD, path, at, "SHA-256 checksum mismatch", f"{_USE_ANOTHER}; {_SKIP_HASH_CHECK}")
-    check_database(report, path, _USE_ANOTHER, _COMPACT if at >= 0 and matches else "")
+    check_database(report, path, _RECOVER, _COMPACT if at >= 0 and matches else "")
     return report
 
 
