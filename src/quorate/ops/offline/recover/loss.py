@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.errors import CorruptError, LocalDamageError
+from quorate.errors import CorruptError
 from quorate.mvcc.record import encode_key_value, key_of, record_fields
 from quorate.mvcc.revision import check_key, is_tombstone, main_of, sub_of
 from quorate.ops.offline.files import leaves
@@ -90,15 +90,10 @@ def assess(tx: ReadTx) -> Loss:
     while reach.step(tx.meta.high_water):
         pass
     # Without checksums, bytes after a page's last element may belong to that element.
-    check_pages(tx, allows_padding=not reach.unprotected)
-    return Loss(unprotected_pages=loss.unprotected_pages, revision=loss.revision, keys=loss.keys + len(loss.expired))
-
-
-def check_pages(tx: ReadTx, allows_padding: bool = False) -> None:
-    """Raise CorruptError for wrong checksums or a wrong structure, which a member may find only after its start."""
     for problem in check_state(tx.pages, tx.meta, None):
-        if not (allows_padding and problem.endswith("unexpected bytes after the last element")):
-            raise LocalDamageError(tx.pages.path, -1, problem)
+        if reach.unprotected or not problem.endswith("unexpected bytes after the last element"):
+            raise CorruptError(tx.pages.path, -1, problem)
+    return Loss(unprotected_pages=loss.unprotected_pages, revision=loss.revision, keys=loss.keys + len(loss.expired))
 
 
 def lease_ids(tx: ReadTx) -> set[int]:

@@ -16,9 +16,9 @@ from quorate.interfaces import Disk, NullLog
 from quorate.membership.member import compute_cluster_id
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.contents import write_wal
-from quorate.ops.offline.files import BackupError, Paths, reading
+from quorate.ops.offline.files import BackupError, Paths, reading, require_intact
 from quorate.ops.offline.recover.database_only import CONVERTED_KEYS, database_only
-from quorate.ops.offline.recover.loss import Loss, assess, check_pages
+from quorate.ops.offline.recover.loss import Loss, assess
 from quorate.ops.offline.recover.rewrite import write_with_stand_ins
 from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapshot
 from quorate.server.boot.old_db import highest_snap_index, may_lack_converted_keys, mismatch
@@ -56,12 +56,12 @@ def find(disk: Disk, paths: Paths, scan: WalScan) -> Salvage | None:
     names = _snap_files(disk, paths)
     found = []
     for name in (each for each in names if each == "db" or each.endswith(".snap.db")):
-        with suppress(CorruptError, ValueError), reading(disk, f"{paths.snap}/{name}", NullLog(), False) as (_, tx):
+        with suppress(CorruptError, ValueError), reading(disk, f"{paths.snap}/{name}", NullLog(), False) as (db, tx):
             stored = read_state(tx)
             if not stored.membership.members:
                 continue
             check_loads(tx)
-            check_pages(tx)
+            require_intact(db)
             if name == "db":
                 _check_belongs(tx, paths, scan)
             found.append(Salvage(name, stored, scan.following(stored.index, stored.term)))

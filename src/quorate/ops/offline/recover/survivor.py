@@ -11,10 +11,10 @@ from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id
 from quorate.membership.v2store import Membership
 from quorate.ops.offline.contents import read_snap
-from quorate.ops.offline.files import BackupError, Paths, meta_value, reading
+from quorate.ops.offline.files import BackupError, Paths, meta_value, reading, require_intact
 from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
-from quorate.ops.offline.recover.loss import REFUSED, Loss, check_pages
+from quorate.ops.offline.recover.loss import REFUSED, Loss
 from quorate.raft.types import ENTRY_CONF_CHANGE, Entry, HardState, Snapshot
 from quorate.server.apply.shadow import Shadow
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
@@ -153,12 +153,12 @@ def _inspect(disk: Disk, host: str, paths: Paths) -> Survivor:
     start = WalSnapshot() if newest is None else WalSnapshot(newest.index, newest.term, newest.conf_state)
     damage = None
     if stored.index < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
-        with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
-            check_pages(tx)  # if it is damaged, an interrupted recovery must be completed
+        with reading(disk, db_path, NullLog(), wait=False) as (db, _):
+            require_intact(db)  # if it is damaged, an interrupted recovery must be completed
         db_path, stored = received, _read_database(disk, received)  # a start would install it
-    with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
+    with reading(disk, db_path, NullLog(), wait=False) as (db, tx):
         check_loads(tx)
-        check_pages(tx)
+        require_intact(db)  # a member may find this damage only after its start
         if stored.index < start.index or (stored.index == 0 and any(each.index for each in snapshots)):
             is_own = db_path == paths.db and newest is not None
             earlier = replay_start(disk, paths.snap, paths.wal, tx, snapshots) if is_own else None
