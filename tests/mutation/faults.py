@@ -9,6 +9,7 @@ from typing import Final
 from tests.mutation.admission import ADMISSION
 from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
+from tests.mutation.checksums import CHECKSUMS
 from tests.mutation.client import CLIENT
 from tests.mutation.commands import COMMANDS
 from tests.mutation.comparison import COMPARISON
@@ -221,7 +222,7 @@ DISK: Final = (
         (
             Edit(
                 "peer/snapreceive.py",
-                "        if file is not None:\n            file.close()\n        return unlink_and_keep_open(",
+                "        self._close()\n        return unlink_and_keep_open(",
                 "        return unlink_and_keep_open(",
             ),
         ),
@@ -664,6 +665,7 @@ FAULTS: Final = (
     *DISK_LOSS,
     *EMPTIED,
     *VOLUMES,
+    *CHECKSUMS,
     *OLD_DATA,
     *COMPARISON,
     *FITNESS,

@@ -173,6 +173,28 @@ def test_damaged_key_is_not_deleted_in_place_of_another() -> None:
         tx.prepare()
 
 
+def test_damaged_last_key_of_a_page_is_not_replaced_in_place_of_another() -> None:
+    content, db = file_with(LARGE), open_bytes(file_with(LARGE))
+    damaged(db, content.index(revision(12) + value_of(6, LARGE)) + 7, 1)
+    tx = db.begin_write()
+    tx.bucket(b"key").put(revision(13), b"new")
+    with pytest.raises(LocalDamageError):
+        tx.prepare()
+
+
+@pytest.mark.parametrize("text", [b"2" + value_of(1, HUGE), b"VALUE"], ids=["neighbor", "inline page"])
+def test_bucket_beside_a_large_value_is_verified(text: bytes) -> None:
+    _, db = new_db(PAGE)
+    tx = db.begin_write()
+    parent = tx.create_bucket(b"key")
+    parent.put(b"2", value_of(1, HUGE))
+    parent.create_bucket(b"3").put(b"k", b"VALUE")
+    commit(db, tx)
+    damaged(db, content_of(db).index(text), 1)  # the neighbor's key becomes the bucket's name
+    with pytest.raises(LocalDamageError):
+        tree_of(db).bucket(b"3")
+
+
 def test_read_of_one_value_ignores_a_damaged_large_neighbor() -> None:
     content, db = file_with(HUGE), open_bytes(file_with(HUGE))
     damaged(db, content.index(value_of(1, HUGE)) + 100, 1)
