@@ -22,15 +22,15 @@ from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
 from tests.support import in_process, oracle
-from tests.support.forking import Run, start_forked
+from tests.support.forking import SOURCE, Run, start_forked
 from tests.support.internal_errors import LogCheck
-from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
+from tests.support.oracle import QUORATE, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
 DEFAULT_TICK = {"TEST_DEFAULT_TICK": "1"}  # with `short_intervals`, the agent still polls and uploads once a second
 
 
-def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:
+def short_intervals(python_path: str = SOURCE) -> dict[str, str]:
     """Return the environment variables that make a backup agent poll and upload five times as often."""
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(Path(__file__).parent / "short_intervals"), python_path]))}
 
