@@ -79,6 +79,9 @@ BUCKET: Final = struct.Struct("<QQ")
 _META: Final = struct.Struct("<IIIIQQQQQ")
 _U64: Final = struct.Struct("<Q")
 
+# For the lengths of a revision, a tombstone and a head. A slice of the view costs more than copying so few bytes.
+_COPIERS: Final = {size: struct.Struct(f"{size}s").unpack_from for size in (17, 18, HEAD_SIZE)}
+
 _tables: Final[dict[int, struct.Struct]] = {}
 
 
@@ -156,7 +159,11 @@ class Pages:
 
     def read(self, start: int, end: int) -> bytes:
         """Return a copy of a part of the file."""
-        return self.view[start:end].tobytes()
+        copier = _COPIERS.get(end - start)
+        if copier is None:
+            return self.view[start:end].tobytes()
+        data: bytes = copier(self.view, start)[0]
+        return data
 
     def head(self, pgid: int) -> bytes:
         """Return a whole branch page, or the start of a leaf page that includes at least its table and its sums.
@@ -311,6 +318,7 @@ class Leaf:
         self.base = base
         self.size = size
         self.count = count_of(head)
+        self._keys: list[bytes] | None = None  # all of them, if `verify_keys` has read them
         self._keys_verified = self._verified = not is_protected  # or there is nothing to verify
 
     def flags(self, index: int) -> int:
@@ -344,23 +352,28 @@ class Leaf:
     def key(self, index: int) -> bytes:
         """Return the key of an element."""
         self.verify_keys()
+        return self._raw_key(index)
+
+    def _raw_key(self, index: int) -> bytes:
+        if self._keys is not None:
+            return self._keys[index]
         start, middle, _ = self.span(index)
         return self.read(start, middle)
 
     def value(self, index: int) -> bytes:
         """Return the value of an element."""
-        start, middle, end = self.span(index)
+        _, middle, end = self.span(index)
         value = self.read(middle, end)
         if not self._verified:
-            self._check(index, self.read(start, middle), value)
+            self._check(index, self._raw_key(index), value)
         return value
 
     def shared_value(self, index: int) -> bytes | memoryview:
         """Like `value`, without copying it; see `share`."""
-        start, middle, end = self.span(index)
+        _, middle, end = self.span(index)
         value = self.share(middle, end)
         if not self._verified:
-            self._check(index, self.read(start, middle), value)
+            self._check(index, self._raw_key(index), value)
         return value
 
     def verify(self, first: int, stop: int) -> None:
@@ -381,9 +394,9 @@ class Leaf:
         if is_single:
             found = checksum(self.share(first, self.span(self.count - 1)[2]), 0)
         else:
-            for index in range(self.count):
-                start, middle, _ = self.span(index)
-                found = checksum(self.read(start, middle), found)
+            self._keys = [self._raw_key(index) for index in range(self.count)]
+            for key in self._keys:
+                found = checksum(key, found)
         if found != int(read_u32_le(self.head, first - TAIL_SIZE)):
             for index in range(self.count):
                 self.shared_value(index)  # names the element

@@ -26,11 +26,12 @@ from xxhash import xxh3_64_digest
 SUM_SIZE: Final = 4
 TAIL_SIZE: Final = 11  # the gap without the sums of elements
 _PADDING: Final = bytes(3)
+_digest: Final = xxh3_64_digest  # compiled code looks up an imported name at each call, but not a constant
 
 
 def checksum(data: bytes | memoryview, seed: int) -> int:
     """Return the sum of some bytes."""
-    return int(read_u32_be(xxh3_64_digest(data, seed), 0))
+    return int(read_u32_be(_digest(data, seed), 0))
 
 
 def element_sum(key: bytes, value: bytes | memoryview) -> int:
