@@ -198,8 +198,8 @@ def test_import_copies_a_prefix_and_undo_reverts_it(shell):
         assert values(new) == {b"/app/db": before, b"/test/app/cache": b"on", b"/test/app/db": DATABASE}
 
 
-def test_the_export_page_has_the_size_limit_of_a_file():
-    assert f"| It exceeds {BYTES_MAX >> 20} MiB," in (ROOT / "docs" / EXPORT).read_text()
+def test_the_export_format_has_the_size_limit_of_a_file():
+    assert f"| It exceeds {BYTES_MAX >> 20} MiB," in (ROOT / "docs/reference/export-format.md").read_text()
 
 
 def test_undo_brings_back_one_key(shell):
