@@ -2,6 +2,7 @@
 
 import errno
 import tracemalloc
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -67,7 +68,9 @@ def test_each_pair_of_members_uses_four_streams(cluster: PeerCluster) -> None:
             assert peer.active_since_ns > 0
             assert str(peer.version) == "3.7.4"
             assert sum(peer.stats.rtt_seconds.counts) > 0
-    assert len([conn for conn in cluster.connections if not conn.disconnected]) == 12
+    # The leader has one more connection to each follower, on which it compares their data.
+    pairs = Counter(leader in conn.ends for conn in cluster.connections if not conn.disconnected)
+    assert pairs == {False: 4, True: 2 * 5}
 
 
 class Warnings(NullLog):

@@ -22,7 +22,7 @@ from quorate.base.units import SECOND
 from quorate.lease.lessor import MAX_TTL_S
 from quorate.mvcc import prefix_usage
 from quorate.ops.backup import store
-from quorate.ops.backup.agent import settings, upkeep
+from quorate.ops.backup.agent import settings, snapshot_limit, upkeep
 from quorate.ops.keys import export, space
 from quorate.ops.probe import auth, metrics
 from quorate.ops.repair import maintain
@@ -152,7 +152,7 @@ def backup_phrases() -> list[str]:
     return [
         f"snapshot interval, by default {duration(settings.SNAPSHOT_INTERVAL_S * SECOND)}",
         f"the database's size and {size(upkeep.CHANGE_BYTES_MIN)}",
-        f"and then at most every {upkeep.AUTH_INTERVAL_S // 60} minutes",
+        f"on average at most every {snapshot_limit.AUTH_INTERVAL_S // 60} minutes",
         f"up to {duration(backup.STOP_POLLS * child.POLL_INTERVAL_NS)} for the last upload",
         f"Up to {store.RESERVE_INODES:,} inodes",
         f"| {size(store.RESERVE_BYTES)} plus twice the database's size",
