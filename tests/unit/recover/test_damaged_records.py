@@ -384,3 +384,10 @@ def test_interrupted_recovery_of_damaged_records_can_be_repeated(seed: int) -> N
     disk.crash(rng)
     run(disk)
     assert served(disk).keys() == {b"padding", b"key1", b"key2"}
+
+
+def test_element_that_points_beyond_the_file_loses_no_other_key() -> None:
+    disk = new_disk()
+    disk.write("file", history())
+    flip(disk, "file", key_pages(disk, "file")[1][0][0] + 16 + 16 * 3 + 6, 0x55)  # the position of a key
+    assert inspect_file(disk, "file").keys == len(state_of(records(restored(history()), DB)))

@@ -176,7 +176,7 @@ def _elements(pages: Pages, base: int, head: bytes, count: int) -> list[Element]
         _, position, key_size, value_size = table[4 * index : 4 * index + 4]
         start = base + PAGE_HEADER_SIZE + ELEMENT_SIZE * index + position
         middle = start + key_size
-        if key_size > MAX_KEY_SIZE or value_size > _MAX_DAMAGED_BYTES:
+        if key_size > MAX_KEY_SIZE or value_size > _MAX_DAMAGED_BYTES or middle + value_size > len(pages.view):
             found.append(Element(b"", b"", False))
             continue
         key, value = pages.read(start, middle), pages.read(middle, middle + value_size)
