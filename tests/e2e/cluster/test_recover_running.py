@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -145,3 +146,19 @@ def test_member_without_quorum_hung_endpoint_and_other_cluster_do_not_prevent_a_
         done = recover(survivor.data_dir, "--command-timeout=2s", f"--peer-urls={other.peer_url}", env=env)
         for text in (NOT_CHECKED, f"{leader.url}: ", f"{other.url}: belongs to another cluster", "i/o timeout"):
             assert text in warning_of(done)
+
+
+def test_records_are_not_dropped_while_a_member_without_quorum_runs():
+    with cluster(["quorate"] * 2) as two:
+        two.wait_healthy()
+        damaged, intact = two.leader(), two.followers()[0]
+        for number in range(5):
+            two.ctl(damaged, "put", f"key{number}", f"<value{number}>" + "." * 1000)
+        damaged.stop()
+        for path in (Path(damaged.data_dir, "member/snap/db"), *Path(damaged.data_dir).glob("member/wal/*.wal")):
+            path.write_bytes(path.read_bytes().replace(b"<value0>", b"<valud0>"))
+        done = recover(damaged.data_dir, "--command-timeout=2s")
+        assert (done.returncode, f"{intact.name} at {intact.url}" in done.stderr) == (1, True), done.stderr
+        plan = run(*QUORATE, "recover", f"--data-dir={damaged.data_dir}", "--dry-run").stdout
+        assert f"The lost keys may be intact on {intact.name}." in " ".join(plan.split())
+        assert warning_of(recover(damaged.data_dir, "--force")) == ""

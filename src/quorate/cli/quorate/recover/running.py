@@ -4,6 +4,8 @@ The recovered member tells each former member that dials it that it was removed.
 member list, so the recovered member must not have one of those. The check uses the client ports, because the operator's
 certificate is usually not valid for the peer ports.
 
+A recovery that loses records is also refused while another member responds without a leader, because it may have them.
+
 A refused login or a TLS error shows that a member runs, but hides its member list. The survivors' own lists are used
 then.
 
@@ -49,7 +51,10 @@ class Failure(NamedTuple):
 
 
 def check_running(context: Context, plan: Plan, new_peer_urls: list[str]) -> Checked:
-    """Raise ExitError if the cluster may have a leader, and lists the peer URL that the recovered member would have."""
+    """Raise ExitError if the cluster may have a leader, and lists the peer URL that the recovered member would have.
+
+    Also raise it if the recovery loses records, and a member that is not among the survivors responds.
+    """
     if context.on("dry-run") or context.on("force"):
         return Checked()
     given, failures = _given_endpoints(context)
@@ -67,6 +72,11 @@ def check_running(context: Context, plan: Plan, new_peer_urls: list[str]) -> Che
     responses = asyncio.run(_ask_all(access, tls, sorted({*endpoints, *given}), plan.best.cluster_id))
     running = {endpoint: urls for endpoint, urls in responses.items() if isinstance(urls, list)}
     own = {_address(url) for url in new_peer_urls or (plan.best.own.peer_urls if plan.best.own else [])}
+    for endpoint, registered in running.items():
+        if shared := [url for url in registered if _address(url) in own]:
+            raise ExitError(ERROR, text.would_stop_cluster(plan, endpoint, shared[0]))
+    if plan.loses_records and (others := asyncio.run(_other_members(access, tls, list(responses), plan))):
+        raise ExitError(ERROR, text.other_member_runs(plan, others))
     if not running:
         failed = {endpoint: each for endpoint, each in responses.items() if isinstance(each, Failure)}
         refusals = [f"{endpoint}: {each.reason}" for endpoint, each in failed.items() if each.is_refusal]
@@ -75,9 +85,6 @@ def check_running(context: Context, plan: Plan, new_peer_urls: list[str]) -> Che
             raise ExitError(ERROR, text.check_refused(failures + refusals))
         failures += [f"{endpoint}: {each.reason}" for endpoint, each in failed.items()]
         return Checked(text.not_checked(failures or ["no client URL is known; give --endpoints"], bool(refusals)))
-    for endpoint, registered in running.items():
-        if shared := [url for url in registered if _address(url) in own]:
-            raise ExitError(ERROR, text.would_stop_cluster(plan, endpoint, shared[0]))
     return Checked(text.second_cluster(plan, min(running)), is_running=True)
 
 
@@ -101,6 +108,34 @@ def _address(url: str) -> str:
     return url.partition("://")[2].lower()
 
 
+def _attempts(access: Access, tls: TlsOptions, endpoint: str) -> list[Access]:
+    """Ask both with and without a login, because the password may be stale, and the certificate may be enough."""
+    if uses_tls(endpoint, False):  # even if the first of --endpoints is plaintext
+        access = replace(access, tls=tls)
+    return [access, replace(access, user="", password="", token="")] if access.user or access.token else [access]
+
+
+async def _other_members(access: Access, tls: TlsOptions, endpoints: list[str], plan: Plan) -> dict[int, str]:
+    """Return an endpoint of each member that responds and is not among the survivors, by member ID."""
+    asked = [(each, endpoint) for endpoint in endpoints for each in _attempts(access, tls, endpoint)]
+    ids = await asyncio.gather(*[_member_id(each, endpoint, plan) for each, endpoint in asked])
+    ignored = {0, *(each.member_id for each in plan.survivors)}
+    return {found: endpoint for found, (_, endpoint) in zip(ids, asked, strict=True) if found not in ignored}
+
+
+async def _member_id(access: Access, endpoint: str, plan: Plan) -> int:
+    """Return the ID of the cluster's member that responds at an endpoint, or 0. `Status` needs no leader."""
+    try:
+        async with access.client(endpoint) as client:
+            await client.channel.connect(access.target(endpoint))
+            header = (await client.channel.unary(methods.STATUS, pb.StatusRequest())).header
+    except PermissionDeniedError:  # a login needs a leader
+        return next((each.id for each in plan.best.members if endpoint in each.client_urls), 0)
+    except OSError, EtcdError, ValueError:
+        return 0
+    return header.member_id if header.cluster_id == plan.best.cluster_id else 0
+
+
 async def _ask_all(
     access: Access, tls: TlsOptions, endpoints: list[str], cluster_id: int
 ) -> dict[str, list[str] | Failure]:
@@ -109,10 +144,7 @@ async def _ask_all(
 
 
 async def _ask(access: Access, tls: TlsOptions, endpoint: str, cluster_id: int) -> list[str] | Failure:
-    """Ask both with and without a login, because the password may be stale, and the certificate may be enough."""
-    if uses_tls(endpoint, False):  # even if the first of --endpoints is plaintext
-        access = replace(access, tls=tls)
-    attempts = [access, replace(access, user="", password="", token="")] if access.user or access.token else [access]
+    attempts = _attempts(access, tls, endpoint)
     responses = await asyncio.gather(*[_registered_urls(each, endpoint, cluster_id) for each in attempts])
     return max(responses, key=lambda each: 2 if isinstance(each, list) else each.is_refusal)
 

@@ -88,6 +88,18 @@ def would_stop_cluster(plan: Plan, endpoint: str, peer_url: str) -> str:
     return f"the cluster is running and has a leader; nothing was changed\n{details.rstrip()}"
 
 
+def other_member_runs(plan: Plan, endpoints: dict[int, str]) -> str:
+    """Return the error for a recovery that drops records while other members respond. `endpoints` is by member ID."""
+    names = {each.id: each.name for each in plan.best.members}
+    running = [f"{names.get(member_id) or hex_id(member_id)} at {url}" for member_id, url in endpoints.items()]
+    choices = [
+        "Stop each of these members, and pass it as a survivor too, with --data-dir or --report (see --write-report).",
+        f"To give up their data and drop the damaged records of {_name(plan.best)}, add --force.",
+    ]
+    details = _list("Running, but not among the survivors", running) + _list("What to do", choices)
+    return f"another member is running, and may have the damaged keys; nothing was changed\n{details.rstrip()}"
+
+
 def second_cluster(plan: Plan, endpoint: str) -> str:
     """Return the warning for a recovery at a peer URL that the running cluster does not dial."""
     warning = (
@@ -231,7 +243,12 @@ def replayed(plan: Plan, revision: int) -> str:
 def _losses(plan: Plan) -> list[str]:
     best = plan.best
     if best.missing_writes:
-        return [f"{best.missing_writes} A backup or another member may be newer."]
+        found = [f"{best.missing_writes} A backup or another member may be newer."]
+        not_given = best.voters - {each.member_id for each in plan.survivors}
+        if plan.loses_records and not_given:
+            names = _names([each for each in best.members if each.id in not_given])
+            found.append(f"The lost keys may be intact on {names}. If that data exists, pass it as a survivor too.")
+        return found
     if not plan.may_lose_writes:
         return [
             "No acknowledged write, if none of these survivors was ever restarted on an empty disk or an old copy of "
