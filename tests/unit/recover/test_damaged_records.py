@@ -1,5 +1,6 @@
 """Tests of `quorate recover` on a database with damaged records, of which no intact copy is left."""
 
+import hashlib
 import random
 from collections.abc import Callable
 from dataclasses import replace
@@ -391,3 +392,12 @@ def test_element_that_points_beyond_the_file_loses_no_other_key() -> None:
     disk.write("file", history())
     flip(disk, "file", key_pages(disk, "file")[1][0][0] + 16 + 16 * 3 + 6, 0x55)  # the position of a key
     assert inspect_file(disk, "file").keys == len(state_of(records(restored(history()), DB)))
+
+
+def test_file_with_a_wrong_digest_is_refused_if_pages_without_checksums_may_hide_the_damage() -> None:
+    disk, old = new_disk(), without_sums(history())
+    disk.write("file", old.replace(b"first", b"firsu") + hashlib.sha256(old).digest())
+    with pytest.raises(BackupError, match=r"SHA-256 .* pages without checksums"):
+        inspect_file(disk, "file")
+    disk.write("file", history() + bytes(32))
+    assert not inspect_file(disk, "file").has_lost_records

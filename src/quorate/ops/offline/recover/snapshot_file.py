@@ -10,19 +10,36 @@ from quorate.ops.offline.recover.rewrite import drop_lost_keys, write_with_stand
 from quorate.ops.offline.restore import bump_revision
 from quorate.ops.offline.status import check_digest, digest_of
 from quorate.server.boot.stored_state import check_loads
+from quorate.storage.bolt.reach import Reach
+from quorate.storage.bolt.tx import ReadTx
 
 
 def inspect_file(disk: Disk, path: str) -> Loss | None:
     """Return what a recovery would lose, or None if the file is intact. Raises BackupError, OSError."""
     try:
         with reading(disk, path, NullLog(), wait=False) as (db, tx):
+            matches_digest = check_digest(disk, path)[1]
             with suppress(CorruptError):
-                if check_digest(disk, path)[1] and not any(db.check()):
+                if matches_digest and not any(db.check()):
                     check_loads(tx)
                     return None
-            return assess(tx)
+            loss = assess(tx)
+            if not matches_digest and not loss.damaged_pages and _has_unprotected_pages(tx):
+                raise BackupError(
+                    f"{path} does not match its SHA-256 checksum, but the damage cannot be located, because the file "
+                    "has pages without checksums, as upstream etcd writes them. Any key or value may be wrong. Nothing "
+                    "was written. Use another backup, or accept the damage with `snapshot restore --skip-hash-check`"
+                )
+            return loss
     except (CorruptError, ValueError) as error:
         raise BackupError(f"{error}. Nothing can be saved from {path}: {REFUSED}. Use another backup") from None
+
+
+def _has_unprotected_pages(tx: ReadTx) -> bool:
+    reach = Reach(tx.pages, tx.meta)
+    while reach.step(tx.meta.high_water):
+        pass
+    return reach.unprotected > 0
 
 
 def recover_file(disk: Disk, path: str, loss: Loss, target: str, bump: int) -> int:
