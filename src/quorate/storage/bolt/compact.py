@@ -127,6 +127,7 @@ class _Frame:
         self.name = name
         self.tree = tree
         self.scan = Scan(tree, b"", None)
+        self.scan.checks_layout = tree.root != NO_PAGE  # or the copy would give valid checksums to a wrong size
         self.loader = loader
         self.at = 0  # the next entry of the scan's leaf
 

@@ -318,6 +318,7 @@ class Leaf:
         self.base = base
         self.size = size
         self.count = count_of(head)
+        self.is_protected = is_protected
         self._keys: list[bytes] | None = None  # all of them, if `verify_keys` has read them
         self._keys_verified = self._verified = not is_protected  # or there is nothing to verify
 
@@ -402,6 +403,17 @@ class Leaf:
                 self.shared_value(index)  # names the element
             raise self.pages.fault(self.base + first, f"page {self._pgid()}: checksum mismatch in its keys or values")
         self._keys_verified, self._verified = True, is_single
+
+    def check_contiguous(self) -> None:
+        """In a page without checksums, check that the elements' data follows the table without gaps, in any order."""
+        if self.is_protected:
+            return
+        expected = PAGE_HEADER_SIZE + ELEMENT_SIZE * self.count
+        for start, _, end in sorted([self.span(index) for index in range(self.count)]):
+            if start != expected:
+                what = "overlaps" if start < expected else "leaves a gap"
+                raise self.pages.fault(self.base + min(start, expected), f"page {self._pgid()}: element data {what}")
+            expected = end
 
     def _check(self, index: int, key: bytes, value: bytes | memoryview) -> None:
         at = PAGE_HEADER_SIZE + ELEMENT_SIZE * self.count + SUM_SIZE * index

@@ -285,6 +285,7 @@ class Scan:
         self.values: list[bytes] = []
         self.flags: list[int] = []
         self.base = tree.base
+        self.checks_layout = False  # see `Leaf.check_contiguous`
         self._leaves = Leaves(tree, start)
         self._start = start
         self._end = end
@@ -311,6 +312,8 @@ class Scan:
         keys: list[bytes] = []
         values: list[bytes] = []
         leaf.prefetch()
+        if self.checks_layout:
+            leaf.check_contiguous()
         for index in range(leaf.count):
             keys.append(leaf.key(index))
             values.append(leaf.value(index))

@@ -263,3 +263,13 @@ def test_pages_without_sums_stay_valid_and_gain_them_when_rewritten() -> None:
     by_rewrite(db, [revision(2)])
     assert 0 < verify(db).unprotected < before.unprotected
     assert verify(copy_of(db, 100)).unprotected == 0
+
+
+@pytest.mark.parametrize(("change", "problem"), [(-1, "leaves a gap"), (1, "overlaps")])
+def test_a_copy_gives_no_checksums_to_a_value_of_the_wrong_size(change: int, problem: str) -> None:
+    content = bytearray(without_sums(file_with(SMALL)))
+    assert plain_db(copy_of(open_bytes(bytes(content)), 100)) == plain_db(open_bytes(file_with(SMALL)))
+    size_at = content.index(revision(2) + value_of(1, SMALL)) // PAGE * PAGE + 16 + 12
+    content[size_at] += change
+    with pytest.raises(LocalDamageError, match=problem):
+        copy_of(open_bytes(bytes(content)), 100)
