@@ -11,7 +11,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import RpcError, is_fatal
+from quorate.errors import LocalDamageError, RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
 from quorate.sched.supervisor import Supervisor
 
@@ -65,7 +65,7 @@ class Completion:
             try:
                 callback(*args, **kwargs)
             except Exception as error:
-                if is_fatal(error):
+                if is_fatal(error) and not isinstance(error, LocalDamageError):  # the supervisor decides on damage
                     raise
                 self.on_exception(error)
 
@@ -131,6 +131,7 @@ class Loop:
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.monotonic_ns, self.soon, self.later, self.fatal)
         self.supervisor = Supervisor(self.monotonic_ns, self.later, self.fatal, self.report_bug)
+        self.scheduler.is_fatal = self.supervisor.is_fatal
 
     def monotonic_ns(self) -> int:
         """Return a clock that never goes back (origin unspecified)."""

@@ -159,7 +159,7 @@ DISK: Final = (
         "any-os-error-is-fatal",
         "An OSError in a job stops the member as a disk failure would, although it is not from storage.",
         Suite("tests/unit/sched/test_scheduler.py::test_os_error_in_a_job_stops_the_member_only_if_it_is_from_storage"),
-        (Edit("sched/scheduler.py", "if is_fatal(error):", "if is_fatal(error) or isinstance(error, OSError):"),),
+        (Edit("sched/scheduler.py", "if self.is_fatal(error):", "if isinstance(error, OSError) or is_fatal(error):"),),
     ),
     Fault(
         "database-without-a-name",

@@ -13,7 +13,8 @@ piece is read at a time across all snapshots, which bounds memory and leaves tha
 The view is released when the call ends, whether or not it succeeds. As in etcd, an open view prevents the database from
 reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads nothing for SNAPSHOT_STALL_NS.
 
-If the database is damaged, the member stops before the last piece, so the client gets no SHA-256.
+If the database is damaged, the member stops before the last piece, so the client gets no SHA-256. A member whose files
+are gone sends the database unverified, because the snapshot is the only way to save its intact keys.
 
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
@@ -94,7 +95,8 @@ class SnapshotCall(CallJob):
             return
         self._view = view
         self._total = self._remaining = view.size
-        self._chunks = view.chunks(_PIECE_BYTES)
+        is_rescue = self._server.state.phase == FILES_GONE
+        self._chunks = view.tx.stream(_PIECE_BYTES) if is_rescue else view.chunks(_PIECE_BYTES)
         fields = {"total-bytes": self._total, "size": human_bytes(self._total)}
         self._server.log.info(_CALLER, "sending database snapshot to client", **fields)
         self._resume()
@@ -169,8 +171,7 @@ class SnapshotCall(CallJob):
     def _have_read(self, piece: bytes | None, error: BaseException | None) -> None:
         self._reading = self._asked = False
         self._pieces.have_read()
-        # Deleted files exist only while the member runs, and may be the only copy.
-        if isinstance(error, CorruptError) and self._server.state.phase != FILES_GONE:
+        if isinstance(error, CorruptError) and self._server.loop.supervisor.is_fatal(error):
             self._server.loop.fatal(error)
         if self._over:
             self._stop()

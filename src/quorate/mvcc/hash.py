@@ -136,7 +136,9 @@ class HashJob:
     def _run(self) -> None:
         try:
             self._slice()
-        except (CorruptError, ValueError) as error:
+        except CorruptError as damage:
+            self._store.loop.supervisor.request_failed(b"HashKV", damage)
+        except ValueError as error:
             self._store.loop.fatal(error)
 
     def _slice(self) -> None:

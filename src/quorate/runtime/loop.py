@@ -33,7 +33,7 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
-from quorate.sched.supervisor import CONNECTION
+from quorate.sched.supervisor import CONNECTION, REQUEST
 from quorate.server.boot import damage
 from quorate.server.shared.config import ServerConfig
 
@@ -281,6 +281,8 @@ class UvLoop(Loop):
 
     def _survives(self, error: Exception) -> bool:
         """Handle an exception that escaped a callback; return False if it was fatal."""
+        if isinstance(error, CorruptError):
+            return self.supervisor.failed(REQUEST, "failing the request", error)
         if is_fatal(error) or not isinstance(error, OSError):
             self.fatal(error)
             return False

@@ -15,7 +15,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import is_fatal
+from quorate.errors import CorruptError, is_fatal
 from quorate.sched import limits
 
 CONSENSUS: Final = 0
@@ -66,6 +66,7 @@ class Scheduler:
         fatal: Callable[[BaseException], None],
     ) -> None:
         self.syncing: Callable[[], bool] = bool  # returns whether the WAL thread is in fsync
+        self.is_fatal: Callable[[BaseException], bool] = is_fatal
         self.longest: object = None  # the job's class or the call with the longest step in this iteration
         self._longest_ns = 0
         self._clock = clock
@@ -147,8 +148,8 @@ class Scheduler:
     def _run(self) -> None:
         try:
             self._run_steps()
-        except OSError:
-            # The loop survives an OSError that is not from storage, so the other jobs must keep running.
+        except OSError, CorruptError:
+            # The loop survives some of these errors, so the other jobs must keep running.
             self._soon(self._run)
             raise
 
@@ -197,7 +198,7 @@ class Scheduler:
             state = job.step()
         except Exception as error:
             self._requeue(client, queue, job, DONE)
-            if is_fatal(error):
+            if self.is_fatal(error):
                 self._fatal(error)
             else:
                 job.on_exception(error)

@@ -1,6 +1,6 @@
 """Confines a bug to the request, connection or optional part in which it occurs, and counts it.
 
-Code that catches an unexpected exception passes it here. If `errors.is_fatal` holds, the member still stops.
+Code that catches an unexpected exception passes it here. If `is_fatal` holds, the member still stops.
 `member.assembly` says which parts are optional.
 """
 
@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.base.units import MINUTE, SECOND
-from quorate.errors import is_fatal
+from quorate.errors import LocalDamageError, is_fatal
 
 REQUEST: Final = "request"
 CONNECTION: Final = "connection"
@@ -38,6 +38,15 @@ class Supervisor:
         self.later = later
         self._fatal = fatal
         self._report_bug = report_bug
+        self._report_damage: Callable[[LocalDamageError], None] | None = None
+
+    def survive_damage(self, report: Callable[[LocalDamageError], None]) -> None:
+        """From now on, a read of damage fails only the reader, because the open files may be the only copy."""
+        self._report_damage = report
+
+    def is_fatal(self, error: BaseException) -> bool:
+        """Like `errors.is_fatal`, except for damage after `survive_damage`."""
+        return is_fatal(error) and (self._report_damage is None or not isinstance(error, LocalDamageError))
 
     def allow_failures(self, parts: list[str]) -> None:
         """Make parts optional. A bug in any other part is fatal."""
@@ -59,9 +68,12 @@ class Supervisor:
 
     def failed(self, name: str, effect: str, error: BaseException, **fields: object) -> bool:
         """Report a bug, or stop the member. Return whether the member continues."""
-        if is_fatal(error) or name not in self.counts:
+        if self.is_fatal(error) or name not in self.counts:
             self._fatal(error)
             return False
+        if self._report_damage is not None and isinstance(error, LocalDamageError):
+            self._report_damage(error)
+            return True
         self.counts[name] += 1
         self._report_bug(name, effect, error, fields)
         return True

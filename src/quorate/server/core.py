@@ -342,7 +342,12 @@ class Server(RaftEvents):
             return
         self.log.error(_CALLER, "the member's files are gone", path=path, advice=errors.FILES_GONE.text)
         self.raft.detach()
+        self.loop.supervisor.survive_damage(self._log_damage)
         self._fail_all(errors.FILES_GONE)
+
+    def _log_damage(self, error: Exception) -> None:
+        advice = "do not stop this member; take a snapshot of it, and save the intact keys with `quorate recover FILE`"
+        self.log.error(_CALLER, "a read failed because data is corrupt", error=str(error), advice=advice)
 
     def _maybe_stop(self) -> None:
         """Stop once no request is in flight, or the drain timeout has passed."""

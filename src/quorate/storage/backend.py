@@ -257,6 +257,6 @@ class _HashRun:
                     self._done(job.value)
                     return
         except CorruptError as error:
-            self._loop.fatal(error)
+            self._loop.supervisor.request_failed(b"Hash", error)
             return
         self._loop.scheduler.submit(CLIENT, self._run)

@@ -121,6 +121,9 @@ class Client(Reader):
     def send(self, message):
         self.messages.append(message)
 
+    def finish(self):
+        self.ended = True
+
     def backpressured(self):
         return False
 
@@ -132,14 +135,37 @@ def test_a_damaged_snapshot_stops_the_member_before_the_client_has_all_of_it(dis
     assert call.messages == []
 
 
-def test_a_member_whose_files_are_gone_is_not_stopped_by_a_snapshot_or_a_daily_pass(disk):
-    node, call = started(disk), Client()
+def damaged_and_deleted(disk):
+    log = Lines()
+    log.error = log.warn  # records errors too
+    node = started(disk, log)
     flip(disk)
     disk.remove_tree("d")
     node.loop.run_until(lambda: node.server.state.phase == FILES_GONE)
+    return node, log
+
+
+def test_a_member_whose_files_are_gone_sends_a_damaged_snapshot_and_skips_the_daily_pass(disk):
+    (node, _), call = damaged_and_deleted(disk), Client()
     node.loop.now_ns += INTERVAL_NS
     assert fatal_error(node, lambda: snapshot(node, call)) is None
-    assert "checksum mismatch" in call.error.text
+    assert (call.ended, call.error) == (True, None)
+    assert b"value-39" in b"".join(call.messages)
+
+
+@pytest.mark.parametrize("read", ["get", "range", "hash of keys", "hash", "optional part"])
+def test_a_read_of_damage_does_not_stop_a_member_whose_files_are_gone(disk, read):
+    node, log = damaged_and_deleted(disk)
+    call = Client()
+    call.on_exception = lambda error: node.loop.supervisor.request_failed(b"", error)  # as every transport does
+    ends = {"get": b"", "range": b"l"}
+    if read in ends:
+        request = RangeRequest(key=b"k07", range_end=ends[read], serializable=True)
+        assert fatal_error(node, call.guarded(lambda: node.server.reads.range(request, call))) is None
+    else:
+        assert fatal_error(node, lambda: READS[read](node, call)) is None
+    assert not call.received
+    assert any(msg == "a read failed because data is corrupt" for _, msg, _ in log.lines)
 
 
 # The next start

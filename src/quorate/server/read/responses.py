@@ -16,7 +16,7 @@ from io import BytesIO
 from itertools import islice
 from typing import Final
 
-from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError, is_fatal
+from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.interfaces import Completion
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.prefetcher import Prefetcher
@@ -166,7 +166,7 @@ class Response(WaitingRead):
                 if state == BLOCKED or self.shared.loop.monotonic_ns() >= deadline_ns:
                     break
         except Exception as error:
-            if is_fatal(error):
+            if self.shared.loop.supervisor.is_fatal(error):
                 raise
             self.on_exception(error)
             return
