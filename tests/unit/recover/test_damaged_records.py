@@ -200,11 +200,15 @@ def test_flipped_bit_in_a_header_or_table_loses_nothing() -> None:
         assert (loss.has_lost_records, loss.keys) == (False, keys)
 
 
-def test_damage_after_the_last_record_of_a_page_loses_nothing() -> None:
+@pytest.mark.parametrize("has_sums", [True, False])
+def test_damage_after_the_last_record_of_a_page_loses_nothing(has_sums: bool) -> None:
     disk = restored(history())
+    if not has_sums:
+        disk.write(DB, without_sums(disk.content(DB)))
     before, (start, _, size) = records(disk, DB), key_pages(disk, DB)[1][0]
     flip(disk, DB, start + size - 1)
-    assert not run(disk).best.loss.has_lost_records
+    plan = run(disk)
+    assert (plan.is_done, plan.loses_records) == (has_sums, False)
     assert state_of(records(disk, DB)) == state_of(before)
     assert served(disk).keys() == state_of(before).keys()
 

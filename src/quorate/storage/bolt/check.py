@@ -6,7 +6,8 @@ subtree is skipped, so the subtree's pages are reported as unreachable too. Find
 Detected:
 - wrong checksums;
 - pages that are out of bounds, have a wrong type or ID, are used twice, are both in use and free, or are neither;
-- element tables that point outside the page or have wrong flags, and data with overlaps, gaps or trailing bytes;
+- element tables that point outside the page or have wrong flags, and data with overlaps or gaps;
+- bytes after the last element of a page without checksums, where they may belong to that element;
 - keys that are empty, out of order, or outside the range given by the parent branch page;
 - invalid bucket headers, and plain values next to the top-level buckets.
 
@@ -46,12 +47,15 @@ from quorate.storage.bolt.page import (
 from quorate.storage.bolt.tree import NO_PAGE
 
 
-def check_state(pages: Pages, meta: Meta, freed: bytearray | None, states: bytearray | None = None) -> Iterator[str]:
+def check_state(
+    pages: Pages, meta: Meta, freed: bytearray | None, states: bytearray | None = None, allows_trailing: bool = False
+) -> Iterator[str]:
     """Yield every inconsistency. `freed` is nonzero for each free page; if it is None, unreachable pages are free.
 
     `states` comes from `all_free`. The pages in use are marked in it, as `Reach` marks them.
+    With `allows_trailing`, bytes after a page's last element are never reported.
     """
-    checker = _Checker(pages, meta, states or all_free(meta.high_water))
+    checker = _Checker(pages, meta, states or all_free(meta.high_water), allows_trailing)
     yield from checker.run(freed)
 
 
@@ -67,10 +71,11 @@ class _Visit:
 
 
 class _Checker:
-    def __init__(self, pages: Pages, meta: Meta, states: bytearray) -> None:
+    def __init__(self, pages: Pages, meta: Meta, states: bytearray, allows_trailing: bool) -> None:
         self.pages = pages
         self.meta = meta
         self.states = states
+        self.allows_trailing = allows_trailing
         self.problems: list[str] = []
         self.todo: list[_Visit] = [_Visit(meta.root, b"", None, (), True)]
 
@@ -175,7 +180,8 @@ class _Checker:
                 self.problems.append(f"{name}: element data {what} at byte {min(start, expected)}")
                 return
             expected = end
-        if page.count(0, expected) != len(page) - expected:
+        # The gap holds the checksums, which have confirmed where the last element ends.
+        if not gap and not self.allows_trailing and page.count(0, expected) != len(page) - expected:
             self.problems.append(f"{name}: unexpected bytes after the last element")
         if overflow and expected <= overflow * self.meta.page_size:
             self.problems.append(f"{name}: {overflow} overflow pages are more than its data needs")

@@ -27,7 +27,6 @@ from quorate.server.boot.stored_state import check_loads
 from quorate.storage import schema
 from quorate.storage.bolt.check import check_state
 from quorate.storage.bolt.lenient import SiftedLeaf, sift
-from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.tx import ReadTx
 
 LOST_VALUE: Final = b"\xff\x00quorate recover: this value was lost\x00\xff"
@@ -86,13 +85,9 @@ def assess(tx: ReadTx) -> Loss:
     if loss.damaged_pages:
         return loss
     check_loads(tx)
-    reach = Reach(tx.pages, tx.meta)
-    while reach.step(tx.meta.high_water):
-        pass
-    # Without checksums, bytes after a page's last element may belong to that element.
-    for problem in check_state(tx.pages, tx.meta, None):
-        if reach.unprotected or not problem.endswith("unexpected bytes after the last element"):
-            raise CorruptError(tx.pages.path, -1, problem)
+    # Only a page without checksums can have trailing bytes reported, and its records are kept unverified anyway.
+    for problem in check_state(tx.pages, tx.meta, None, allows_trailing=True):
+        raise CorruptError(tx.pages.path, -1, problem)
     return Loss(unprotected_pages=loss.unprotected_pages, revision=loss.revision, keys=loss.keys + len(loss.expired))
 
 
