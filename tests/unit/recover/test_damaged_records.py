@@ -329,6 +329,8 @@ def test_complete_wal_wins() -> None:
     garble(disk, b"<new>", b"<nev>")
     plan = run(disk)
     assert (plan.best.loss, plan.may_lose_writes, served(disk)[b"key0"]) == (None, False, b"<new>")
+    assert " 1+ 0+ " in three.shown_plan(plan)
+    assert "+: before the WAL is applied" in three.shown_plan(plan)
 
 
 def test_damaged_database_wins_over_a_wal_that_lacks_more() -> None:

@@ -47,13 +47,15 @@ def survivors(plan: Plan, local: list[Survivor]) -> str:
         role = "damaged" if each.damage else "new" if each.is_new else "quarantined" if each.is_quarantined else role
         place = clean(each.data_dir if each in local else each.place)
         place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
-        data = (each.contents.revision, each.contents.keys, _alarms(each) or "none") if each.contents else ("?",) * 3
+        mark, held = "+" if each.damage else "", each.contents
+        data = (f"{held.revision}{mark}", f"{held.keys}{mark}", _alarms(each) or "none") if held else ("?",) * 3
         cells = (each.last_term, each.last_index, each.commit_index, *data)
         rows.append((_name(each), role, *map(str, cells), place))
     title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the best first:"
     # Not wrapped, so that a search for the line in the member's log finds it.
     damage = "".join(f"{_name(each)}: {clean(each.damage.diagnosis)}\n\n" for each in plan.survivors if each.damage)
-    return f"{title}\n{columns(rows, '<<>>>>><<')}\n{damage}"
+    note = "+: before the WAL is applied. Its writes raise the revision, and add or delete keys.\n" if damage else ""
+    return f"{title}\n{columns(rows, '<<>>>>><<')}{note}\n{damage}"
 
 
 def _alarms(survivor: Survivor) -> str:
