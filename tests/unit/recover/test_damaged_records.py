@@ -407,3 +407,11 @@ def test_file_with_a_wrong_digest_is_refused_if_pages_without_checksums_may_hide
         inspect_file(disk, "file")
     disk.write("file", history() + bytes(32))
     assert not inspect_file(disk, "file").has_lost_records
+
+
+def test_refusal_of_a_small_database_names_the_limit() -> None:
+    disk = restored(stopped(new_disk(), lambda node: node.put(b"key", b"<new>")))
+    garble(disk, b"<new>", b"<nev>")
+    for attempt in (lambda: run(disk), lambda: inspect_file(disk, DB)):
+        with pytest.raises(BackupError, match="less than about 1 KiB of records"):
+            attempt()

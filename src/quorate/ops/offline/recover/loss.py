@@ -32,7 +32,10 @@ from quorate.storage.bolt.tx import ReadTx
 LOST_VALUE: Final = b"\xff\x00quorate recover: this value was lost\x00\xff"
 """The value of a stand-in, if the original is unknown."""
 
-REFUSED: Final = "only damaged leaf pages of the bucket `key` can be left out"
+REFUSED: Final = (
+    "only damaged leaf pages of the bucket `key` can be left out, and a database with less than about 1 KiB of "
+    "records has no such pages"
+)
 
 _SEARCHED_BYTES: Final = 4096  # A longer record is searched for a flipped bit only up to its value.
 _FIELDS_BYTES: Final = 64  # at least the fields between a record's key and its value
