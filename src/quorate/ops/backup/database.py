@@ -58,8 +58,7 @@ class Database:
         self.pages = Pages(name, memoryview(self._map), meta.page_size, meta.high_water)
         self._meta = meta
         root = Tree(self.pages, meta.root, meta.sequence, b"", 0)
-        for key, _ in root.range(b"", None, 1):  # a bucket has lost its flag, and a restore would leave it out
-            raise CorruptError(name, meta.root * meta.page_size, f"{key!r} at the top level is not a bucket")
+        root.check_top_level()  # a restore would leave out such a bucket
         self._buckets = dict(root.buckets())
 
     def verify(self) -> None:

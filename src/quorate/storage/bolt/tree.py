@@ -90,6 +90,11 @@ class Tree:
                 if flags & BUCKET_FLAG:
                     yield scan.keys[index], open_bucket(self.pages, scan.values[index], scan.base)
 
+    def check_top_level(self) -> None:
+        """Raise CorruptError for a plain value in the root bucket. bbolt stores none, so a bucket has lost its flag."""
+        for name, _ in self.range(b"", None, 1):
+            raise self.pages.fault(self.root * self.pages.page_size, f"{name!r} at the top level is not a bucket")
+
     def range(self, start: bytes, end: bytes | None, limit: int = 0) -> list[tuple[bytes, bytes]]:
         """Return the pairs with start <= key < end in order, at most `limit` (0: all); buckets are left out."""
         found: list[tuple[bytes, bytes]] = []

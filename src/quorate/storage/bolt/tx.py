@@ -88,9 +88,8 @@ class ReadTx:
         return found
 
     def check_top_level(self) -> None:
-        """Raise CorruptError for a plain value at the top level. bbolt stores none, so a bucket has lost its flag."""
-        for name, _ in self.root.range(b"", None, 1):
-            raise self.pages.fault(self.meta.root * self.meta.page_size, f"{name!r} at the top level is not a bucket")
+        """Raise CorruptError for a plain value at the top level."""
+        self.root.check_top_level()
 
     def buckets(self) -> Iterator[tuple[bytes, Tree]]:
         """Yield the top-level buckets by name."""
