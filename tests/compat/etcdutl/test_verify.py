@@ -186,9 +186,8 @@ def test_verify_detects_inconsistent_key_history(tmp_path: Path) -> None:
     etcd's pages have no checksums, so only the check of each key's history can detect the corruption.
     """
     content = saved("upstream")[0].read_bytes()[:-32]
-    # Find the last record of the key "k29" by its protobuf encoding: the key field, then the create_revision tag.
-    at = content.rindex(b"\n\x03k29\x10")
-    (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])
+    # Find the key "k29" by its protobuf encoding: the key field, then the create_revision tag. Free pages have it too.
+    (tmp_path / "bad.db").write_bytes(content.replace(b"\n\x03k29\x10", b"\n\x03k28\x10"))
     code, found = verify(tmp_path, "bad.db")
     assert code == EXIT_CORRUPT
     assert all(offset >= 0 for _, offset, _ in problems(found))

@@ -7,7 +7,6 @@ import json
 import re
 import shutil
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -27,6 +26,7 @@ from tests.e2e.backup.harness import (
 )
 from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.support.oracle import Member, quorate_path, running
+from tests.support.tamper import change_stored_value
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
@@ -137,8 +137,7 @@ def test_flipped_value_stays_reported_and_both_versions_stay_restorable(tmp_path
             agent.wait(lambda history: history.head.verified_revision == revision)
             agent.stop()
         member.stop()
-        database = Path(member.data_dir, "member/snap/db")
-        database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
+        change_stored_value(member.data_dir, b"account", b"balance=9000")
         put(member.start(), "later")
         with backing_up(path, member.endpoint, *flags, "--verify-interval=1s") as agent:
             agent.wait(lambda history: history.head.disagreements)

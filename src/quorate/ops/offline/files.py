@@ -16,7 +16,7 @@ from quorate.storage.schema import META
 
 COPY_BYTES: Final = 4 << 20
 
-USE_ANOTHER: Final = "Use another snapshot. If no intact copy is left, see `quorate recover --help`."
+_USE_ANOTHER: Final = "Use another snapshot. If no intact copy is left, see `quorate recover --help`."
 
 
 class BackupError(Exception):
@@ -107,7 +107,7 @@ def require_intact(db: Db) -> None:
 def check_snapshot_pages(db: Db, path: str, states: bytearray | None = None) -> None:
     """Raise BackupError with all results of `Db.check`. `db` is the snapshot file at `path`, or a copy of it."""
     errors = (CorruptError(path, page_offset(db, problem), problem) for problem in db.check(states))
-    raise_if_corrupt(map(str, errors), f"\n{USE_ANOTHER}")
+    raise_if_corrupt(map(str, errors), f"\n{_USE_ANOTHER}")
 
 
 def raise_if_corrupt(problems: Iterable[str], advice: str = "") -> None:

@@ -32,7 +32,6 @@ from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.file_origin import FileOrigin, member_urls
 from quorate.ops.offline.files import (
     COPY_BYTES,
-    USE_ANOTHER,
     BackupError,
     Paths,
     change,
@@ -198,7 +197,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     disk.make_dirs(paths.snap)
     found = _copy(disk, options.path, paths.db, size, options.progress)
     if not options.skip_hash_check and found != digest:
-        raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}\n{USE_ANOTHER}")
+        raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}")
     if options.ids_from_file:
         token = for_state(options, found, options.bump_revision).initial_cluster_token
         cluster = Cluster.from_initial(log, parse_initial_cluster(options.initial_cluster), token)
