@@ -68,7 +68,7 @@ def test_upstream_restores_a_snapshot_without_its_damaged_key(snapshot: Path, tm
     path, output = tmp_path / "damaged.db.gz", tmp_path / "damaged.db.gz.recovered"
     path.write_bytes(content := gzip.compress(damaged(snapshot.read_bytes())))
     assert "`quorate recover" in run(*QUORATE, "utl", "verify", str(path)).stdout
-    assert "`quorate recover" in run(*QUORATE, "restore", str(path), f"--data-dir={tmp_path}/refused").stderr
+    assert "expected sha256" in run(*QUORATE, "restore", str(path), f"--data-dir={tmp_path}/refused").stderr
     assert run(*QUORATE, "recover", str(path)).returncode != 0  # nobody has confirmed it
     assert not output.exists()
     done = json.loads(run(*QUORATE, "recover", str(path), "--yes", "-w", "json").stdout)
