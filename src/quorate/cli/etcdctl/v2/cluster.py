@@ -97,7 +97,7 @@ class Cluster:
                     problems.append(f"client: etcd member {endpoint} has no leader")
                 else:
                     problems.append(f"client: endpoint {endpoint} exceeded header timeout")
-                    if not method.read:  # it may have been applied
+                    if not method.read and error.text != errors.UNHEALTHY.text:  # it may have been applied
                         break
             if until_s is not None and time.monotonic() > until_s:
                 break
