@@ -10,6 +10,7 @@ from quorate.interfaces import Disk, Log
 from quorate.storage.bolt.check import check_state
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
 from quorate.storage.bolt.freelist import Freelist
+from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.tree import Scan, Tree
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.schema import META
@@ -96,6 +97,13 @@ def page_offset(db: Db, problem: str) -> int:
     """Return the offset of the page that a result of `Db.check` names, or -1."""
     number = problem.removeprefix("page ").partition(":")[0]
     return int(number) * db.meta.page_size if number.isdigit() else -1
+
+
+def unprotected_bytes(db: Db) -> int:
+    """Return the size of the pages in use that have no checksums. Raises CorruptError."""
+    reach = Reach(db.pages, db.meta)
+    reach.step(db.meta.high_water)
+    return reach.unprotected
 
 
 def require_intact(db: Db) -> None:

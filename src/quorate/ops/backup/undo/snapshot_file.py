@@ -15,12 +15,11 @@ from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.wal_ahead import unapplied_writes
-from quorate.ops.offline.files import page_offset, reading, without_path
+from quorate.ops.offline.files import page_offset, reading, unprotected_bytes, without_path
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import check_digest
 from quorate.storage import schema
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
-from quorate.storage.bolt.reach import Reach
 
 
 class SnapshotFile:
@@ -140,12 +139,10 @@ def _members_of(path: str, database: Database) -> dict[int, str]:
 
 def _copy_warning(db: Db) -> str:
     """Return the warning about a file without a SHA-256 checksum."""
-    reach = Reach(db.pages, db.meta)
-    while reach.step(db.meta.high_water):
-        pass
+    unprotected = unprotected_bytes(db)
     db.evict_map()
     text = f"{db.path} may lack the last writes if it was copied without its WAL from a member that was killed"
-    if reach.unprotected:
-        size = human_bytes(reach.unprotected)
+    if unprotected:
+        size = human_bytes(unprotected)
         text += f". {size} of it has no checksums, so a changed byte in a key or value there would go unnoticed"
     return text

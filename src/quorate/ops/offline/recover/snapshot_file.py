@@ -4,14 +4,12 @@ from contextlib import closing, suppress
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
-from quorate.ops.offline.files import BackupError, change, raise_if_corrupt, reading
+from quorate.ops.offline.files import BackupError, change, raise_if_corrupt, reading, unprotected_bytes
 from quorate.ops.offline.recover.loss import REFUSED, Loss, assess
 from quorate.ops.offline.recover.rewrite import drop_lost_keys, write_with_stand_ins
 from quorate.ops.offline.restore import bump_revision
 from quorate.ops.offline.status import check_digest, digest_of
 from quorate.server.boot.stored_state import check_loads
-from quorate.storage.bolt.reach import Reach
-from quorate.storage.bolt.tx import ReadTx
 
 
 def inspect_file(disk: Disk, path: str) -> Loss | None:
@@ -24,7 +22,7 @@ def inspect_file(disk: Disk, path: str) -> Loss | None:
                     check_loads(tx)
                     return None
             loss = assess(tx)
-            if not matches_digest and not loss.damaged_pages and _has_unprotected_pages(tx):
+            if not matches_digest and not loss.damaged_pages and unprotected_bytes(db):
                 raise BackupError(
                     f"{path} does not match its SHA-256 checksum, but the damage cannot be located, because the file "
                     "has pages without checksums, as upstream etcd writes them. Any key or value may be wrong. Nothing "
@@ -33,13 +31,6 @@ def inspect_file(disk: Disk, path: str) -> Loss | None:
             return loss
     except (CorruptError, ValueError) as error:
         raise BackupError(f"{error}. Nothing can be saved from {path}: {REFUSED}. Use another backup") from None
-
-
-def _has_unprotected_pages(tx: ReadTx) -> bool:
-    reach = Reach(tx.pages, tx.meta)
-    while reach.step(tx.meta.high_water):
-        pass
-    return reach.unprotected > 0
 
 
 def recover_file(disk: Disk, path: str, loss: Loss, target: str, bump: int) -> int:
