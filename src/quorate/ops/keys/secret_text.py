@@ -86,8 +86,9 @@ def names_secret(name: str, value: Any = "", within: bool = False) -> bool:
     `within` means that an enclosing field is named like a secret.
     """
     is_header = not isinstance(value, dict) and _HEADER.fullmatch(name) is not None
-    is_header |= name == "auth" and isinstance(value, str) and value != ""  # in Docker's config.json
-    return (within or is_header or SECRET_WORD.search(name) is not None) and _REFERENCE.search(name) is None
+    is_docker_auth = name == "auth" and isinstance(value, str) and value != ""  # in config.json
+    is_named = is_header or is_docker_auth or SECRET_WORD.search(name) is not None
+    return (within or is_named) and _REFERENCE.search(name) is None
 
 
 def has_kubernetes_secret(text: str) -> bool:

@@ -97,8 +97,8 @@ def _is_confirmed(
 ) -> bool:
     """Show the plan and ask. Return False for a dry run."""
     if context.on("dry-run"):
-        text = f"{shown}A dry run does not check whether the cluster still runs.\nDry run: nothing was changed.\n"
-        context.print(_as_json(plan, "planned", **facts) if wants_json else text)
+        shown += "A dry run does not check whether the cluster still runs.\nDry run: nothing was changed.\n"
+        context.print(_as_json(plan, "planned", **facts) if wants_json else shown)
         return False
     if not wants_json:
         context.print(shown)
