@@ -3,7 +3,7 @@
 Reading order: `page` (formats), `sums` (checksums), `tree` and `cursor` (reading a bucket), `freelist`, `edit` (turning
 changes into new pages), `tx` (transactions and the two phases of a commit), `reach` (finding the pages in use), `db`
 (opening, ordering commits), `check` (consistency check), `compact` (the copy made by defragmentation), `residency`
-(uncached pages), `lenient` (reading damaged leaves).
+(uncached pages), `lenient` (reading damaged leaves), `naming` (entries in error messages).
 """
 
 from quorate.storage.bolt.compact import DenseCopy
