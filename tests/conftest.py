@@ -71,9 +71,12 @@ def member(request: pytest.FixtureRequest) -> Iterator[Member]:
 
 
 @pytest.fixture
-def client(member: Member) -> Iterator[BlockingClient]:
-    """Provide a gRPC client for the `member` fixture, after deleting all of the member's keys."""
-    with BlockingClient(member.endpoint) as client:
+def client(member: Member, request: pytest.FixtureRequest) -> Iterator[BlockingClient]:
+    """Provide a gRPC client for the `member` fixture, after deleting all of the member's keys.
+
+    The module may set CLIENT_OPTIONS.
+    """
+    with BlockingClient(member.endpoint, **getattr(request.module, "CLIENT_OPTIONS", {})) as client:
         client.delete("", from_key=True)
         yield client
 

@@ -5,6 +5,7 @@ import struct
 
 from quorate.interfaces import NullLog
 from quorate.storage.bolt import Bucket, Commit, Db, DenseCopy, Scan, Tree, WriteTx
+from quorate.storage.bolt.reach import Reach
 from tests.support.fakes import memory
 
 
@@ -79,6 +80,14 @@ def commit(db: Db, tx: WriteTx) -> Commit:
 
 def assert_clean(db: Db) -> None:
     assert list(db.check()) == []
+
+
+def verify(db: Db) -> Reach:
+    """Verify all checksums. Return the finished traversal, which counts the bytes with and without them."""
+    reach = Reach(db.pages, db.meta, verifies=True)
+    while reach.step(8):
+        pass
+    return reach
 
 
 # A model of a bucket. It maps each key to a value or to a nested bucket.

@@ -35,6 +35,10 @@ def short_intervals(python_path: str = SOURCE) -> dict[str, str]:
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(Path(__file__).parent / "short_intervals"), python_path]))}
 
 
+def undo(member: Member, *words: object) -> tuple[object, ...]:
+    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
+
+
 def quorate(*words: object) -> subprocess.CompletedProcess[str]:
     """Run a backup, restore or undo command in the test process, to avoid the startup time of a new interpreter.
 

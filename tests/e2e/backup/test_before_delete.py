@@ -1,7 +1,6 @@
 """`quorate undo --before-delete` brings deleted keys back, and keeps later writes."""
 
 import json
-from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -9,29 +8,18 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.ops.backup.undo.revert import format_revisions, parse_revisions
+from tests.e2e.backup import harness
 from tests.e2e.backup.harness import backing_up, fails, quorate, succeeds
 from tests.e2e.backup.keys import content, fill
-from tests.support.oracle import Member, running
-from tests.support.tiers import BOTH_KINDS
+from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
-
-@pytest.fixture(scope="module", params=BOTH_KINDS)
-def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    with running(request.param) as member:
-        yield member
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[BlockingClient]:
-    with BlockingClient(member.endpoint, timeout_s=30) as client:
-        client.delete(b"\0", from_key=True)
-        yield client
+CLIENT_OPTIONS = {"timeout_s": 30}
 
 
 def undo(member: Member, *words: object) -> tuple[object, ...]:
-    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", "--yes", *words
+    return harness.undo(member, "--yes", *words)
 
 
 def values(client: BlockingClient) -> dict[str, str]:

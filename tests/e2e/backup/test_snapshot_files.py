@@ -12,7 +12,7 @@ from quorate.ops.backup import database
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo import sorter
 from tests.e2e.backup.exports import revert
-from tests.e2e.backup.harness import fails, member_flags, quorate, succeeds
+from tests.e2e.backup.harness import fails, member_flags, quorate, succeeds, undo
 from tests.e2e.backup.keys import content, fill
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running, upstream_binary
 
@@ -26,10 +26,6 @@ def save(member: Member, path: Path) -> Path:
     assert member.etcdctl("snapshot", "save", str(path)).returncode == 0
     path.chmod(0o400)
     return path
-
-
-def undo(member: Member, *words: object) -> tuple[object, ...]:
-    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,6 @@ import shlex
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -28,7 +27,7 @@ from quorate.ops.backup.undo.apply import Applier
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.source import Source
-from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds
+from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds, undo
 from tests.e2e.backup.keys import content, fill
 from tests.e2e.cli.commands import run
 from tests.support.oracle import Member, environment, running
@@ -38,22 +37,7 @@ from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 
-
-@pytest.fixture(scope="module", params=BOTH_KINDS)
-def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    with running(request.param) as member:
-        yield member
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[BlockingClient]:
-    with BlockingClient(member.endpoint, timeout_s=30) as client:
-        client.delete("", from_key=True)
-        yield client
-
-
-def undo(member: Member, *words: object) -> tuple[object, ...]:
-    return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
+CLIENT_OPTIONS = {"timeout_s": 30}
 
 
 def now() -> str:

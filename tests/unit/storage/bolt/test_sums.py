@@ -10,7 +10,6 @@ import xxhash
 from quorate.errors import LocalDamageError
 from quorate.storage.bolt import Db, Scan
 from quorate.storage.bolt.cursor import TreeCursor
-from quorate.storage.bolt.reach import Reach
 from tests.support.bolt import (
     commit,
     copy_of,
@@ -21,6 +20,7 @@ from tests.support.bolt import (
     revision,
     sample_db,
     value_of,
+    verify,
     without_sums,
 )
 
@@ -50,13 +50,6 @@ def file_with(size: int) -> bytes:
 def damaged(db: Db, at: int, mask: int) -> None:
     """Flip bits under an open database."""
     db._file.write_at(bytes([db.pages.view[at] ^ mask]), at)
-
-
-def verify(db: Db) -> Reach:
-    reach = Reach(db.pages, db.meta, verifies=True)
-    while reach.step(8):
-        pass
-    return reach
 
 
 def extent(content: bytes, pgid: int) -> tuple[int, int]:
