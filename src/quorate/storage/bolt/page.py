@@ -79,8 +79,8 @@ BUCKET: Final = struct.Struct("<QQ")
 _META: Final = struct.Struct("<IIIIQQQQQ")
 _U64: Final = struct.Struct("<Q")
 
-# For the lengths of a revision, a tombstone and a head. A slice of the view costs more than copying so few bytes.
-_COPIERS: Final = {size: struct.Struct(f"{size}s").unpack_from for size in (17, 18, HEAD_SIZE)}
+# For a header, a revision, a tombstone and a head. A slice of the view costs more than copying so few bytes.
+_COPIERS: Final = {size: struct.Struct(f"{size}s").unpack_from for size in (PAGE_HEADER_SIZE, 17, 18, HEAD_SIZE)}
 
 _tables: Final[dict[int, struct.Struct]] = {}
 
