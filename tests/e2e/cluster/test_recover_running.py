@@ -148,7 +148,8 @@ def test_member_without_quorum_hung_endpoint_and_other_cluster_do_not_prevent_a_
             assert text in warning_of(done)
 
 
-def test_records_are_not_dropped_while_a_member_without_quorum_runs():
+@pytest.mark.parametrize("has_database", [True, False])
+def test_writes_are_not_given_up_while_a_member_without_quorum_runs(has_database):
     with cluster(["quorate"] * 2) as two:
         two.wait_healthy()
         damaged, intact = two.leader(), two.followers()[0]
@@ -156,9 +157,14 @@ def test_records_are_not_dropped_while_a_member_without_quorum_runs():
             two.ctl(damaged, "put", f"key{number}", f"<value{number}>" + "." * 1000)
         damaged.stop()
         for path in (Path(damaged.data_dir, "member/snap/db"), *Path(damaged.data_dir).glob("member/wal/*.wal")):
-            path.write_bytes(path.read_bytes().replace(b"<value0>", b"<valud0>"))
-        done = recover(damaged.data_dir, "--command-timeout=2s")
+            path.write_bytes(path.read_bytes().replace(b"<value3>", b"<valud3>"))
+        if not has_database:
+            Path(damaged.data_dir, "member/snap/db").write_bytes(b"")
+        done = recover(
+            damaged.data_dir, "--command-timeout=2s", *([] if has_database else [f"--endpoints={intact.url}"])
+        )
         assert (done.returncode, f"{intact.name} at {intact.url}" in done.stderr) == (1, True), done.stderr
+        assert "etcdctl snapshot save" in " ".join(done.stderr.split())
         plan = run(*QUORATE, "recover", f"--data-dir={damaged.data_dir}", "--dry-run").stdout
         assert f"The lost keys may be intact on {intact.name}." in " ".join(plan.split())
         assert warning_of(recover(damaged.data_dir, "--force")) == ""

@@ -4,7 +4,7 @@ The recovered member tells each former member that dials it that it was removed.
 member list, so the recovered member must not have one of those. The check uses the client ports, because the operator's
 certificate is usually not valid for the peer ports.
 
-A recovery that loses records is also refused while another member responds without a leader, because it may have them.
+A recovery that loses writes is also refused while another member responds without a leader, because it may have them.
 
 A refused login or a TLS error shows that a member runs, but hides its member list. The survivors' own lists are used
 then.
@@ -53,7 +53,7 @@ class Failure(NamedTuple):
 def check_running(context: Context, plan: Plan, new_peer_urls: list[str]) -> Checked:
     """Raise ExitError if the cluster may have a leader, and lists the peer URL that the recovered member would have.
 
-    Also raise it if the recovery loses records, and a member that is not among the survivors responds.
+    Also raise it if the recovery loses writes, and a member that is not among the survivors responds without a leader.
     """
     if context.on("dry-run") or context.on("force"):
         return Checked()
@@ -75,9 +75,9 @@ def check_running(context: Context, plan: Plan, new_peer_urls: list[str]) -> Che
     for endpoint, registered in running.items():
         if shared := [url for url in registered if _address(url) in own]:
             raise ExitError(ERROR, text.would_stop_cluster(plan, endpoint, shared[0]))
-    if plan.loses_records and (others := asyncio.run(_other_members(access, tls, list(responses), plan))):
-        raise ExitError(ERROR, text.other_member_runs(plan, others))
     if not running:
+        if plan.best.missing_writes and (others := asyncio.run(_other_members(access, tls, list(responses), plan))):
+            raise ExitError(ERROR, text.other_member_runs(plan, others))
         failed = {endpoint: each for endpoint, each in responses.items() if isinstance(each, Failure)}
         refusals = [f"{endpoint}: {each.reason}" for endpoint, each in failed.items() if each.is_refusal]
         is_listed = not new_peer_urls or any(_address(url) in own for member in members for url in member.peer_urls)

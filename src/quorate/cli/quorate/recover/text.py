@@ -91,15 +91,17 @@ def would_stop_cluster(plan: Plan, endpoint: str, peer_url: str) -> str:
 
 
 def other_member_runs(plan: Plan, endpoints: dict[int, str]) -> str:
-    """Return the error for a recovery that drops records while other members respond. `endpoints` is by member ID."""
+    """Return the error for a recovery that loses writes while other members respond. `endpoints` is by member ID."""
     names = {each.id: each.name for each in plan.best.members}
     running = [f"{names.get(member_id) or hex_id(member_id)} at {url}" for member_id, url in endpoints.items()]
     choices = [
-        "Stop each of these members, and pass it as a survivor too, with --data-dir or --report (see --write-report).",
-        f"To give up their data and drop the damaged records of {_name(plan.best)}, add --force.",
+        "Save a snapshot of each with `etcdctl snapshot save`. If a member's files are gone, do not stop it, and "
+        "restore its snapshot instead.",
+        "Stop the others, and pass them as survivors too, with --data-dir or --report (see --write-report).",
+        f"To give up their data and the writes that {_name(plan.best)} has lost, add --force.",
     ]
     details = _list("Running, but not among the survivors", running) + _list("What to do", choices)
-    return f"another member is running, and may have the damaged keys; nothing was changed\n{details.rstrip()}"
+    return f"another member is running, and may have the lost writes; nothing was changed\n{details.rstrip()}"
 
 
 def second_cluster(plan: Plan, endpoint: str) -> str:
@@ -246,8 +248,7 @@ def _losses(plan: Plan) -> list[str]:
     best = plan.best
     if best.missing_writes:
         found = [f"{best.missing_writes} A backup or another member may be newer."]
-        not_given = best.voters - {each.member_id for each in plan.survivors}
-        if plan.loses_records and not_given:
+        if not_given := best.voters - {each.member_id for each in plan.survivors}:
             names = _names([each for each in best.members if each.id in not_given])
             found.append(f"The lost keys may be intact on {names}. If that data exists, pass it as a survivor too.")
         return found

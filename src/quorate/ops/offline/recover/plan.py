@@ -78,11 +78,6 @@ class Plan:
         return is_uncertain or len(self.missing_voters) >= self.quorum
 
     @property
-    def loses_records(self) -> bool:
-        """Whether damaged records of the best survivor's database are dropped."""
-        return self.best.loss is not None and self.best.loss.has_lost_records
-
-    @property
     def default_bump(self) -> int:
         """The revision bump. If writes may be lost, clients may have seen revisions that must not be used again.
 
