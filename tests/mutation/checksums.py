@@ -152,6 +152,6 @@ CHECKSUMS: Final = (
     ),
     one_edit(
         "defrag-blesses-structure", "An offline defragmentation gives checksums to a page with a wrong structure.",
-        _tool_test("wrong_size"), "ops/offline/defrag.py", "require_intact(db)", "pass",
+        _tool_test("wrong_size"), "ops/offline/defrag.py", "require_intact(db, ", "print(db, ",
     ),
 )  # fmt: skip

@@ -200,6 +200,27 @@ def test_flipped_bit_in_a_header_or_table_loses_nothing() -> None:
         assert (loss.has_lost_records, loss.keys) == (False, keys)
 
 
+@pytest.mark.parametrize(("at", "mask"), [(12, 1), (32, 1), (33, 4)], ids=["overflow", "bucket flag", "unused flag"])
+def test_flipped_flag_or_length_of_a_page_without_sums_loses_nothing(at: int, mask: int) -> None:
+    disk = restored(history())
+    disk.write(DB, without_sums(disk.content(DB)))
+    before = state_of(records(disk, DB))
+    flip(disk, DB, key_pages(disk, DB)[1][0][0] + at, mask)
+    assert not run(disk).best.missing_writes
+    assert served(disk).keys() == before.keys()
+
+
+@pytest.mark.parametrize("index", [0, -1])
+def test_record_that_is_cut_short_in_a_page_without_sums_counts_as_lost(index: int) -> None:
+    disk = restored(stopped(new_disk(), lambda node: [node.put(b"key%02d" % each, b"v" * 126) for each in range(60)]))
+    disk.write(DB, without_sums(disk.content(DB)))
+    start, head_size, _ = key_pages(disk, DB)[1][0]
+    size_at = start + 16 + 16 * (index % ((head_size - 27) // 20)) + 12
+    flip(disk, DB, size_at, 128)  # the value with its tag and length, so the rest still parses
+    assert run(disk).best.loss.has_lost_records
+    assert set(served(disk).values()) == {b"v" * 126}
+
+
 @pytest.mark.parametrize("has_sums", [True, False])
 def test_damage_after_the_last_record_of_a_page_loses_nothing(has_sums: bool) -> None:
     disk = restored(history())
@@ -208,7 +229,7 @@ def test_damage_after_the_last_record_of_a_page_loses_nothing(has_sums: bool) ->
     before, (start, _, size) = records(disk, DB), key_pages(disk, DB)[1][0]
     flip(disk, DB, start + size - 1)
     plan = run(disk)
-    assert (plan.is_done, plan.loses_records) == (has_sums, False)
+    assert (plan.is_done, plan.best.missing_writes) == (has_sums, "")
     assert state_of(records(disk, DB)) == state_of(before)
     assert served(disk).keys() == state_of(before).keys()
 

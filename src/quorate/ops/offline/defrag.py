@@ -24,7 +24,8 @@ def defragment(disk: Disk, data_dir: str, log: Log, clock: Callable[[], int]) ->
     db = Db.open(disk, path, log)
     started = clock()
     try:
-        require_intact(db)  # the copy would have valid checksums, and hide a wrong structure
+        # The copy would have valid checksums, and hide a wrong structure.
+        require_intact(db, "; to repair the database, use `quorate recover`")
         size, in_use = db.size, db.size_in_use
         log.info(_CALLER, "defragmenting", path=path, **db_sizes(size, in_use))
         copy = f"{path}.tmp.{started}"

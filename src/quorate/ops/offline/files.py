@@ -106,10 +106,10 @@ def unprotected_bytes(db: Db) -> int:
     return reach.unprotected
 
 
-def require_intact(db: Db) -> None:
+def require_intact(db: Db, advice: str = "") -> None:
     """Raise CorruptError for the first page with wrong checksums or a wrong structure. Leaked pages are harmless."""
     for problem in check_state(db.pages, db.meta, None):
-        raise CorruptError(db.path, page_offset(db, problem), problem)
+        raise CorruptError(db.path, page_offset(db, problem), problem + advice)
 
 
 def check_snapshot_pages(db: Db, path: str, states: bytearray | None = None) -> None:

@@ -89,7 +89,10 @@ def sift(tree: Tree) -> Iterator[SiftedLeaf]:
             page = pages.head(pgid)
             if not is_branch(page):
                 found.is_protected = has_sums(page)
-                _read_intact(pages.leaf(page, pgid), found)
+                leaf = pages.leaf(page, pgid)
+                _read_intact(leaf, found)
+                if not found.is_protected:
+                    _check_layout(leaf, found)
                 leaf_depths.add(depth)
         except CorruptError as error:
             found = SiftedLeaf(low, high)
@@ -113,6 +116,15 @@ def sift(tree: Tree) -> Iterator[SiftedLeaf]:
 def _read_intact(leaf: Leaf, found: SiftedLeaf) -> None:
     leaf.prefetch()
     found.elements = [Element(leaf.key(index), leaf.value(index)) for index in range(leaf.count)]
+
+
+def _check_layout(leaf: Leaf, found: SiftedLeaf) -> None:
+    """Find a wrong size or flag in a page without sums. Raises CorruptError if no element can be trusted."""
+    leaf.check_contiguous()
+    end, index = max(((leaf.span(each)[2], each) for each in range(leaf.count)), default=(PAGE_HEADER_SIZE, 0))
+    found.is_damaged = leaf.has_flags() or leaf.size - end >= leaf.pages.page_size
+    if end < leaf.size and leaf.read(end, end + 1) != b"\x00":
+        found.is_damaged, found.elements[index].is_intact = True, False
 
 
 def _read_damaged(pages: Pages, pgid: int, found: SiftedLeaf) -> None:

@@ -87,8 +87,13 @@ def assess(tx: ReadTx) -> Loss:
     loss = assessment.finish(lease_ids(tx))
     if loss.damaged_pages:
         return loss
-    check_loads(tx)
-    # Only a page without checksums can have trailing bytes reported, and its records are kept unverified anyway.
+    try:
+        check_loads(tx)
+    except CorruptError:
+        if loss.has_lost_records:  # a stale leaf has valid sums
+            return loss
+        raise
+    # `sift` has found the trailing bytes that may belong to a value.
     for problem in check_state(tx.pages, tx.meta, None, allows_trailing=True):
         raise CorruptError(tx.pages.path, -1, problem)
     return Loss(unprotected_pages=loss.unprotected_pages, revision=loss.revision, keys=loss.keys + len(loss.expired))
