@@ -108,7 +108,7 @@ class MaintenanceService:
         def done(found: int) -> None:
             call.complete(self._server.header(rev) + pb.HashResponse(hash=found).SerializeToString())
 
-        self._server.backend.hash(call.guarded(done))
+        self._server.backend.hash(call.guarded(done), call)
 
     def hash_kv(self, call: ServerCall, request: pb.HashKVRequest) -> None:
         asked = request.revision
@@ -121,7 +121,7 @@ class MaintenanceService:
             call.complete(self._server.header(rev) + response.SerializeToString())
 
         try:
-            self._server.store.hash_by_rev(asked, call.guarded(done))
+            self._server.store.hash_by_rev(asked, call.guarded(done), call)
         except RpcError as error:
             call.fail(error)
 

@@ -23,6 +23,7 @@ from typing import Final
 from google_crc32c import extend, value
 
 from quorate.errors import CorruptError
+from quorate.interfaces import Completion
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of
@@ -104,13 +105,14 @@ class RevisionHasher:
 class HashJob:
     """A HashKV in progress, up to the revision `asked` (0: the current one)."""
 
-    def __init__(self, store: StoreReader, asked: int, done: Callable[[int, int, int], None]) -> None:
+    def __init__(self, store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion) -> None:
         self._store = store
         self._index = store.index
         self._asked = asked
         rev = asked if asked != 0 else store.current_rev
         self._rev = rev
         self._done = done
+        self._call = call
         self._now = store.current_rev
         self._compact_rev = store.compact_rev
         self._started_ns = store.loop.monotonic_ns()
@@ -127,25 +129,30 @@ class HashJob:
     def _begin_again(self) -> None:
         """A snapshot has replaced the store: hash what is there now."""
         store = self._store
-        store.pins.hashing.remove(self._compact_rev)
+        self._release()
         if 0 < self._asked < store.compact_rev:
             self._done(0, store.current_rev, store.compact_rev)
         else:
-            hash_pinned(store, self._asked, self._done)
+            hash_pinned(store, self._asked, self._done, self._call)
 
     def _run(self) -> None:
         try:
             self._slice()
         except CorruptError as damage:
-            self._store.loop.supervisor.request_failed(b"HashKV", damage)
+            self._release()
+            self._call.on_exception(damage)
         except ValueError as error:
             self._store.loop.fatal(error)
+
+    def _release(self) -> None:
+        assert self._view is not None
+        self._view.close()
+        self._store.pins.hashing.remove(self._compact_rev)
 
     def _slice(self) -> None:
         view = self._view
         assert view is not None
         if self._store.index is not self._index:
-            view.close()
             self._begin_again()
             return
         limit, hasher, keeps_any = self._store.options.hash_batch, self._hasher, False
@@ -163,8 +170,7 @@ class HashJob:
             if self._next:
                 self._store.loop.scheduler.submit(CLIENT, self._run)
                 return
-        view.close()
-        self._store.pins.hashing.remove(self._compact_rev)
+        self._release()
         result = hasher.finish()
         self._store.hash_rev_seconds.observe((self._store.loop.monotonic_ns() - self._started_ns) / 1e9)
         self._done(result.hash, self._now, result.compact_rev)
@@ -184,8 +190,8 @@ def hash_stored(store: StoreReader) -> RevisionHash:
             return hasher.finish()
 
 
-def hash_pinned(store: StoreReader, asked: int, done: Callable[[int, int, int], None]) -> None:
+def hash_pinned(store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion) -> None:
     """Hash up to `asked` (0: the current revision) on a pinned view. Later compactions wait until it is done."""
-    job = HashJob(store, asked, done)
+    job = HashJob(store, asked, done, call)
     store.pins.hashing.append(store.compact_rev)
     store.backend.read_view(job.start)

@@ -15,7 +15,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.base.histogram import DEFRAG_SECONDS, HASH_SECONDS, SNAPSHOT_SECONDS, Histogram
 from quorate.errors import CorruptError
-from quorate.interfaces import Disk, Log, Loop
+from quorate.interfaces import Completion, Disk, Log, Loop
 from quorate.sched.scheduler import CLIENT
 from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
@@ -87,9 +87,9 @@ class Backend(BatchedDb):
         """Like `read_view`, for sending the whole database. Measures how long the view stays open."""
         self.read_view(_SnapshotView(self._loop, self.snapshot_seconds, done).deliver)
 
-    def hash(self, done: Callable[[int], None]) -> None:
-        """Commit, then hash all buckets in slices, and call `done` (Maintenance.Hash)."""
-        self.read_view(_HashRun(self._loop, self.hash_seconds, done).start)
+    def hash(self, done: Callable[[int], None], call: Completion | None = None) -> None:
+        """Commit, then hash all buckets in slices, and call `done`. Damage goes to `call.on_exception`."""
+        self.read_view(_HashRun(self._loop, self.hash_seconds, done, call or Completion()).start)
 
     def evict_map(self) -> None:
         """After a long scan, release the resident memory of its mapping, in the background."""
@@ -226,11 +226,12 @@ class _SnapshotView:
 class _HashRun:
     """Hashes a view, a few pages per step."""
 
-    def __init__(self, loop: Loop, seconds: Histogram, done: Callable[[int], None]) -> None:
+    def __init__(self, loop: Loop, seconds: Histogram, done: Callable[[int], None], call: Completion) -> None:
         self._loop: Loop = loop
         self._seconds: Histogram = seconds
         self._started_ns: int = loop.monotonic_ns()
         self._done: Callable[[int], None] = done
+        self._call = call
         self._view: ReadView | None = None
         self._hash: ViewHash | None = None
         self._ahead = ReadAhead(loop)
@@ -257,6 +258,7 @@ class _HashRun:
                     self._done(job.value)
                     return
         except CorruptError as error:
-            self._loop.supervisor.request_failed(b"Hash", error)
+            view.close()
+            self._call.on_exception(error)
             return
         self._loop.scheduler.submit(CLIENT, self._run)

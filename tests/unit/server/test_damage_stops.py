@@ -1,6 +1,8 @@
 """Damage in the database stops a running member wherever it is read, and its next start looks there first."""
 
 import re
+from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -86,8 +88,8 @@ READS = {
     "range": lambda node, answer: node.server.reads.range(RangeRequest(key=b"k", range_end=b"l"), answer),
     "delete": lambda node, answer: submit(node, DELETE_RANGE, DeleteRangeRequest(key=b"k07", prev_kv=True), answer),
     "compaction": lambda node, answer: submit(node, COMPACTION, CompactionRequest(revision=30, physical=True), answer),
-    "hash of keys": lambda node, answer: node.server.store.hash_by_rev(0, lambda *_: answer.complete(b"")),
-    "hash": lambda node, answer: node.server.backend.hash(lambda _: answer.complete(b"")),
+    "hash of keys": lambda node, answer: node.server.store.hash_by_rev(0, lambda *_: answer.complete(b""), answer),
+    "hash": lambda node, answer: node.server.backend.hash(lambda _: answer.complete(b""), answer),
     "defragmentation": lambda node, answer: node.server.defragment(lambda _: answer.complete(b"")),
     "commit": lambda node, _: rewrite_neighbor(node),
     "watch": lambda node, _: watch(node, Sink()),
@@ -157,7 +159,7 @@ def test_a_member_whose_files_are_gone_sends_a_damaged_snapshot_and_skips_the_da
 def test_a_read_of_damage_does_not_stop_a_member_whose_files_are_gone(disk, read):
     node, log = damaged_and_deleted(disk)
     call = Client()
-    call.on_exception = lambda error: node.loop.supervisor.request_failed(b"", error)  # as every transport does
+    call.on_exception = Mock(side_effect=partial(node.loop.supervisor.request_failed, b""))  # as every transport does
     ends = {"get": b"", "range": b"l"}
     if read in ends:
         request = RangeRequest(key=b"k07", range_end=ends[read], serializable=True)
@@ -165,6 +167,8 @@ def test_a_read_of_damage_does_not_stop_a_member_whose_files_are_gone(disk, read
     else:
         assert fatal_error(node, lambda: READS[read](node, call)) is None
     assert not call.received
+    assert call.on_exception.called == (read != "optional part")
+    assert (node.server.store.pins.hashing, node.server.backend.open_read_txs) == ([], 1)
     assert any(msg == "a read failed because data is corrupt" for _, msg, _ in log.lines)
 
 
