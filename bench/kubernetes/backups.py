@@ -22,7 +22,7 @@ def enable(members: Sequence[Member], recipient: str = "") -> None:
     archive = Path(members[0].owned, "archive")
     archive.mkdir()
     for member in members:
-        member.env |= {URL: str(archive), "ETCD_BACKUP_RECIPIENT": recipient}
+        member.env |= {URL: str(archive)} | ({"ETCD_BACKUP_RECIPIENT": recipient} if recipient else {})
 
 
 def is_enabled(members: Sequence[Member]) -> bool:
