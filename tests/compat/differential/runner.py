@@ -517,9 +517,10 @@ def same(path: str, request: object, upstream: object, quorate: object) -> bool:
         # Compare only the headers. The hashes always differ, because they cover each member's own ID and URLs.
         return a.header == b.header
     if path == MAINTENANCE + "Status":
-        return (a.header, [error.rstrip() for error in a.errors], a.isLearner, bool(a.leader)) == (
+        # Go's protobuf puts one or two spaces between the fields of an alarm, depending on the binary's hash.
+        return (a.header, [error.split() for error in a.errors], a.isLearner, bool(a.leader)) == (
             b.header,
-            [error.rstrip() for error in b.errors],
+            [error.split() for error in b.errors],
             b.isLearner,
             bool(b.leader),
         )
