@@ -1,10 +1,12 @@
 """Write signatures and docstrings into docs/reference/client-api.md. With --check, only check that they are current.
 
-The source is parsed, not imported, and signatures are copied as they are written.
+The source is parsed, not imported. Signatures are copied as they are written, apart from what the page's conventions
+say once for all of them.
 A public name without a docstring is an error.
 """
 
 import ast
+import copy
 import re
 from collections.abc import Iterator
 from functools import cache
@@ -19,6 +21,7 @@ INDEX_FROM = 12  # a class with this many members gets an index
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 CONSTRUCTED = {"Client", "TlsOptions", "EmbeddedMember", "EmbeddedCluster", "Etcd3Client"}
+DESCRIBED: dict[Function, str] = {}  # the heading under which each method was first described
 
 
 class Module:
@@ -59,13 +62,24 @@ def docstring(title: str, node: ast.ClassDef | Function) -> str:
     return text
 
 
+def is_property(function: Function) -> bool:
+    return any(ast.unparse(each).endswith("property") for each in function.decorator_list)
+
+
+def without_conventions(parameter: str) -> str:
+    """Leave out the type of an optional timeout, and the `None` that an option with a default of 0 or False takes."""
+    if parameter == "timeout_s: float | None = None":
+        return "timeout_s=None"
+    return re.sub(r" \| None(?= = (False|0)$)", "", parameter)
+
+
 def signature(module: Module, function: Function, name: str) -> str:
-    """Return a code block with the signature of a function, method or property."""
+    """Return a code block with the signature of a function or method."""
     args = function.args
 
     def parameter(arg: ast.arg, default: ast.expr | None = None) -> str:
         text = module.source(arg)
-        return text if default is None else f"{text} = {module.source(default)}"
+        return text if default is None else without_conventions(f"{text} = {module.source(default)}")
 
     defaults = [None] * (len(args.args) - len(args.defaults)) + list(args.defaults)
     parts = [parameter(*each) for each in zip(args.args, defaults, strict=True) if each[0].arg != "self"]
@@ -75,8 +89,6 @@ def signature(module: Module, function: Function, name: str) -> str:
     if args.kwarg:
         parts.append("**" + parameter(args.kwarg))
     result = module.source(function.returns) if function.returns else "None"
-    if any(module.source(each).endswith("property") for each in function.decorator_list):
-        return f"```py\n{name}: {result}\n```"
     head = f"async {name}(" if isinstance(function, ast.AsyncFunctionDef) else f"{name}("
     tail = ")" if function.name == "__init__" else f") -> {result}"
     text = head + ", ".join(parts) + tail
@@ -94,7 +106,32 @@ def members(module: Module, definition: ast.ClassDef) -> dict[str, tuple[Module,
     return found | {node.name: (module, node) for node in definition.body if isinstance(node, Function)}
 
 
-def describe_class(package: Module, name: str, prefix: str = "") -> Iterator[str]:
+def short_signature(function: Function) -> str:
+    """Return the signature of a method without its types, or the name of a property."""
+    if is_property(function):
+        return function.name
+    args = copy.deepcopy(function.args)
+    del args.args[0]  # self
+    for node in ast.walk(args):
+        if isinstance(node, ast.arg):
+            node.annotation = None
+    return f"{function.name}({ast.unparse(args)})".replace("'", '"')
+
+
+def describe_member(module: Module, function: Function, title: str) -> Iterator[str]:
+    """Yield the description of a method or property, or a link to it if another class has inherited it too."""
+    first = DESCRIBED.setdefault(function, title)
+    if first != title:
+        yield f"Like [`{first}`](#{first.lower().replace('.', '')})."
+    elif is_property(function):
+        assert function.returns is not None, title
+        yield f"`{module.source(function.returns)}`: {docstring(title, function)}"
+    else:
+        yield from (signature(module, function, function.name), docstring(title, function))
+
+
+def describe_class(package: Module, name: str, prefix: str = "", *, as_table: bool = False) -> Iterator[str]:
+    """Yield the section of a class. `as_table` gives each method a row instead of a section."""
     found = package.find(name)
     assert found is not None, name
     module, definition = found
@@ -107,12 +144,18 @@ def describe_class(package: Module, name: str, prefix: str = "") -> Iterator[str
         yield f"Subclass of {' and '.join(f'`{module.source(base)}`' for base in definition.bases)}."
     yield docstring(title, definition)
     public = [each for each in methods if not each.startswith("_")]
+    if as_table and public:
+        shown = [methods[each][1] for each in public]
+        rows = [(f"`{short_signature(each)}`", docstring(f"{title}.{each.name}", each)) for each in shown]
+        yield table(("Method or property", "Description"), rows)
+        return
     if len(public) >= INDEX_FROM:
         links = [f"[`{each}`](#{f'{title}{each}'.lower().replace('.', '')})" for each in public]
         yield wrap(", ".join(links))
     for each in public:
         owner, function = methods[each]
-        yield from (f"#### {title}.{each}", signature(owner, function, each), docstring(f"{title}.{each}", function))
+        yield f"#### {title}.{each}"
+        yield from describe_member(owner, function, f"{title}.{each}")
 
 
 def functions(module: Module) -> list[Function]:
@@ -153,7 +196,7 @@ def testing_sections() -> Iterator[str]:
 def compat_sections() -> Iterator[str]:
     package = "quorate.compat.etcd3"
     for name in ("Etcd3Client", "Lease", "Lock", "Member", "Transactions"):
-        yield from describe_class(load(package), name, "etcd3.")
+        yield from describe_class(load(package), name, "etcd3.", as_table=True)
     for name in ("KVMetadata", "Status", "Alarm"):
         yield from describe_class(load(f"{package}.client"), name)
     yield from describe_class(load(f"{package}.watch"), "WatchResponse", "etcd3.watch.")

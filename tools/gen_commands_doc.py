@@ -128,7 +128,7 @@ def sections() -> dict[str, Iterable[str]]:
     commands = list(descendants(QUORATE, "quorate"))
     benchmarks = [each for each in commands if each[0].startswith("quorate benchmark")]
     return {
-        "global flags": [flag_table(ETCDCTL.flags)],
+        "global flags": [wrap(f"The flags, with their defaults: {flag_names(ETCDCTL.flags)}.")],
         "quorate": described([each for each in commands if each not in benchmarks]),
         "quorate benchmark": overview(benchmarks),
         "etcdctl": overview(descendants(ETCDCTL, "etcdctl")),
