@@ -21,7 +21,7 @@ sys.path.insert(0, str(ROOT / "src"))
 from quorate.base.backup_status import METRICS  # noqa: E402
 from quorate.http.collect import FAMILIES  # noqa: E402
 from quorate.ops.doctor.runbooks import RUNBOOKS  # noqa: E402
-from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
+from quorate.ops.doctor.runbooks.model import CONVENTIONS, Runbook, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402
 from quorate.runtime.audit import sink as audit  # noqa: E402
 
@@ -72,10 +72,15 @@ def numbered(steps: Sequence[Step], page: str = "") -> str:
     return "\n".join(parts)
 
 
+def metric_row(name: str, kind: str, text: str) -> tuple[str, str, str]:
+    text = text.removeprefix("The total number of ")  # the type `counter` says that
+    return f"`{name}`", kind, text[0].upper() + text[1:]
+
+
 def metrics() -> list[str]:
     families = {**FAMILIES, **audit.FAMILIES, **{name: (kind, text) for _, name, kind, text in METRICS}}
     own = sorted(name for name in families if name.startswith("quorate_"))
-    return [table(("Metric", "Type", "Meaning"), ((f"`{name}`", *families[name]) for name in own))]
+    return [table(("Metric", "Type", "Meaning"), (metric_row(name, *families[name]) for name in own))]
 
 
 def alerts() -> list[str]:
@@ -97,11 +102,17 @@ def with_link(step: Step) -> Step:
     return Step(f"{step.text} See {command}.", []) if EXPLAIN.fullmatch(command) else step
 
 
+def introduction(runbook: Runbook) -> str:
+    """Return a check's summary and meaning. If it has only one severity, put that beside the summary."""
+    if found := re.search(r" This is an? (warning|error)\.", runbook.meaning):
+        return f"**{runbook.summary}** ({found[1]}). {runbook.meaning.replace(found[0], '')}"
+    return f"**{runbook.summary}.** {runbook.meaning}"
+
+
 def checks() -> list[str]:
-    parts = [paragraph("The checks are " + ", ".join(f"[`{check}`](#{check})" for check in RUNBOOKS) + ".")]
-    parts.append(paragraph(CONVENTIONS))
+    parts = [paragraph(CONVENTIONS)]
     for check, runbook in RUNBOOKS.items():
-        parts += [f"## {check}", paragraph(f"**{runbook.summary}.** {runbook.meaning}")]
+        parts += [f"## {check}", paragraph(introduction(runbook))]
         parts.append(paragraph(f"**Impact.** {runbook.impact}"))
         parts += ["**Confirm**", numbered(runbook.confirm), "**Fix**", numbered([*map(with_link, runbook.fix)])]
     return parts

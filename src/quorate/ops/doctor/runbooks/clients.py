@@ -35,7 +35,7 @@ RUNBOOKS: dict[str, Runbook] = {
             {limit.UPSTREAM_LISTS} times its database, and at least {limit.UPSTREAM_LIST_BYTES // 10**6} MB, in large
             range responses within a few seconds. This is a warning.
         """,
-        impact="Large lists use the member's CPU, memory and network, so other requests become slower.",
+        impact="Large lists slow down other requests.",
         confirm="""
             - List the clients by the bytes of their lists, and the slow requests. This needs Quorate members, and the
               root role.

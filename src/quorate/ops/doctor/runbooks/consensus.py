@@ -21,8 +21,8 @@ RUNBOOKS = {
             members have lost their data directories and formed a new cluster, or were restored without this member.
         """,
         impact="""
-            The two sides ignore each other, and the side without quorum serves no requests. The other side pauses if
-            it was founded empty and has a lower revision. The data of the two sides cannot be merged automatically.
+            The two sides ignore each other, and the side without quorum serves no requests. The other side pauses if it
+            was founded empty and has a lower revision. Their data cannot be merged automatically.
         """,
         confirm="""
             - Unless they are paused, check whether the members with quorum have the keys that you expect.
@@ -43,22 +43,21 @@ RUNBOOKS = {
         meaning="""
             A member refuses requests and says why. It waits for its peers before it forms or joins a cluster, it was
             removed, its volume is damaged, reverted or a copy, or its keys or its history differ from its peers'.
-            If the member reports a state, such as `diverged`, the finding names it.
         """,
         impact="""
             The member passes `/livez` and fails `/readyz`. It does not vote, unless only its keys differ. A restart
             does not help.
         """,
         confirm="""
-            - Read the explanation in doctor's output, or in the member's server log.
+            - Read the reason in doctor's output, or in the server log.
               $ journalctl -u etcd -n 100
         """,
         fix="""
             - If no member serves, keep every data directory. Members that are all emptied form a new, empty cluster.
             - If the member waits for peers, start them, and check that it can reach their peer URLs.
             - If the member was removed on purpose, stop it.
-            - If members were removed because someone ran `quorate recover` or `--force-new-cluster` while their cluster
-              was healthy, follow "Undo a mistaken recovery".
+            - If `quorate recover` or `--force-new-cluster` has removed the members of a healthy cluster, follow "Undo a
+              mistaken recovery".
             - If the members are `paused`, they have founded an empty cluster, and the member that they name has the
               earlier data. Keep its data directory. To continue with the new cluster, stop that member.
               $ quorate doctor --explain histories-differ
@@ -77,20 +76,20 @@ RUNBOOKS = {
         "Members are down, or quorum is lost",
         meaning="""
             A member does not respond to doctor, and either it hangs or no other member reports a connection to it. This
-            is an error if quorum is lost or one more failure would lose it. Otherwise it is a warning.
+            is a warning, or an error if quorum is lost or one more failure would lose it.
         """,
         impact="""
-            Quorum is a majority of the voters: 2 of 3, or 3 of 5. Without quorum, all writes and linearizable reads
-            fail. Learners do not count toward quorum. A Quorate member that restarts without quorum serves its status
-            and serializable reads after three election timeouts. An upstream member then serves nothing.
+            Without quorum, a majority of the voters, all writes and linearizable reads fail. A Quorate member that
+            restarts without quorum serves its status and serializable reads after three election timeouts. An upstream
+            member then serves nothing.
         """,
         confirm="""
             - On the member's machine, find out why it stopped.
               $ systemctl status etcd
               $ journalctl -u etcd -n 100
               $ df -h /var/lib/etcd
-            - If the log reports corruption, check the stopped member's files. The command changes nothing. It exits
-              with 0 if they are intact, 1 if it cannot read them, and 2 if they are corrupt.
+            - If the log reports corruption, check the stopped member's files. The command changes nothing, and exits
+              with 2 if they are corrupt.
               $ quorate utl verify --data-dir=/var/lib/etcd
         """,
         fix="""
@@ -112,12 +111,12 @@ RUNBOOKS = {
         "Some members could not be checked",
         meaning="""
             A member may be running, but doctor cannot connect or log in to it. Or only learners responded, and a
-            learner does not serve the member list. This is an error if those learners have no peer connection.
-            Otherwise it is a warning.
+            learner does not serve the member list. This is a warning, or an error if those learners have no peer
+            connection.
         """,
         impact="""
-            Doctor cannot see the problems of these members, and other clients may be unable to use them too. If the
-            learners have no peer connection, the cluster may be down.
+            Doctor cannot see these members' problems, and other clients may not reach them either. If the learners have
+            no peer connection, the cluster may be down.
         """,
         confirm="""
             - Read the reason in doctor's `not checked:` lines. Then look at the errors and the IS LEARNER column.
@@ -135,9 +134,8 @@ RUNBOOKS = {
     "no-leader": runbook(
         "A member has no leader",
         meaning="""
-            A running member reports no leader. Either the cluster has lost quorum, the member is partitioned from the
-            others, its data directory was deleted, or an election is in progress. This is an error. If quorum is lost
-            because members are down, doctor reports only `members-down`.
+            Either the cluster has lost quorum, the member is partitioned from the others, its data directory was
+            deleted, or an election is in progress. This is an error.
         """,
         impact="Writes and linearizable reads fail on that member. Its serializable reads may return stale data.",
         confirm="""
@@ -158,12 +156,11 @@ RUNBOOKS = {
     "no-agreement": runbook(
         "The cluster has a leader but cannot commit",
         meaning="""
-            Members respond and follow a leader that is not down, but a linearizable read failed on every voter within
-            `--command-timeout`. This is an error.
+            A linearizable read failed on every voter within `--command-timeout`. This is an error.
         """,
         impact="Writes and linearizable reads fail on all members.",
         confirm="""
-            - Try a linearizable read and a serializable read. Only the second one should succeed.
+            - Expect only the second, serializable read to succeed.
               $ etcdctl get health
               $ etcdctl get health --consistency=s
             - On each member, starting with the leader, look for a full or stalled disk.
@@ -186,8 +183,7 @@ RUNBOOKS = {
             usual cause is a stalled WAL disk. This is an error.
         """,
         impact="""
-            Clients of that member time out. The member may not acknowledge writes, so doctor counts it as down when it
-            computes how many more failures the cluster tolerates.
+            Clients of that member time out. The member may not acknowledge writes, so doctor counts it as down.
         """,
         confirm="""
             - Try a linearizable read on the member, here `etcd2`.
@@ -209,8 +205,8 @@ RUNBOOKS = {
     "leaders-differ": runbook(
         "Members follow different leaders",
         meaning="""
-            The members report more than one leader. This is normal for a moment during an election. If it persists, the
-            network is partitioned or the cluster has split in two. This is an error.
+            This is normal for a moment during an election. If it persists, the network is partitioned or the cluster
+            has split in two. This is an error.
         """,
         impact="""
             During a partition, only the side with quorum accepts writes. If the cluster has split, both sides accept
@@ -232,15 +228,14 @@ RUNBOOKS = {
         "The endpoints belong to different clusters",
         meaning="""
             The endpoints report different cluster IDs, or they belong to separate clusters with the same ID (split
-            brain). The finding lists each side with its members, their endpoints and its revision. A split happens if
-            several members were restored or started without `--initial-cluster`, if a copy of a data directory runs
-            beside the original, or if old members return after `quorate recover` or `--force-new-cluster`. Doctor sees
-            a side only if `--endpoints` or the member list leads to it. This is an error.
+            brain). A split happens if several members were restored or started without `--initial-cluster`, if a copy
+            of a data directory runs beside the original, or if old members return after `quorate recover` or
+            `--force-new-cluster`. Doctor sees a side only if `--endpoints` or the member list leads to it. This is an
+            error.
         """,
         impact="""
-            Clients that use these endpoints see different data depending on the endpoint, as soon as one side takes a
-            write. Equal revisions do not mean equal data. The other checks cover only one member list, so run doctor
-            against each side too.
+            Once a side takes a write, clients see different data at different endpoints, even at equal revisions. The
+            other checks cover only one member list, so run doctor against each side too.
         """,
         confirm="""
             - Compare the cluster ID and the member list of each endpoint. Members that were restored without member
@@ -259,9 +254,8 @@ RUNBOOKS = {
     "member-lists-differ": runbook(
         "Members report different member lists",
         meaning="""
-            The members disagree about the cluster's membership. This is normal for a moment after a membership change.
-            If it persists, a member is partitioned or the cluster has split in two, for example after
-            `quorate recover` or `--force-new-cluster`. This is an error.
+            This is normal for a moment after a membership change. If it persists, a member is partitioned or the
+            cluster has split in two, for example after `quorate recover` or `--force-new-cluster`. This is an error.
         """,
         impact="If the cluster has split, both sides can accept writes and their data diverges.",
         confirm="""
@@ -281,12 +275,12 @@ RUNBOOKS = {
     "peers-apart": runbook(
         "Two members are not connected to each other",
         meaning=f"""
-            Two members have been running for more than {limit.PEER_GRACE_S} seconds, but at least one of them reports
-            no peer connection to the other. This is a warning.
+            Both have been running for more than {limit.PEER_GRACE_S} seconds, but at least one of them reports no peer
+            connection to the other. This is a warning.
         """,
         impact="""
-            The cluster works while a third member is the leader, and `etcdctl endpoint health` shows no problem. If
-            that leader fails, the two members may be unable to elect a new one.
+            `etcdctl endpoint health` shows no problem while a third member leads. If that leader fails, the two may be
+            unable to elect a new one.
         """,
         confirm="""
             - On both members, list the peer connections. Every other member should have the value 1.
@@ -310,12 +304,12 @@ RUNBOOKS = {
         confirm="""
             - Watch the FSYNC and CPU columns, and press `e` to list elections.
               $ quorate top
-            - Look for late heartbeats and elections in the server log.
+            - Look for late heartbeats and elections.
               $ journalctl -u etcd --since=-1h | grep -E 'heartbeat|elected leader|lost leader'
         """,
         fix="""
             - Fix any `slow-sync` or `slow-peers` finding first. Slow disks are the most common cause.
-            - Make sure that the members are not short of CPU, throttled by a container limit, or swapping.
+            - Check whether the members lack CPU time, are throttled, or swap.
               $ vmstat 1 5
             - If the latency cannot be reduced, raise the timeouts on all members and restart them one at a time. For
               example, set `ETCD_HEARTBEAT_INTERVAL=250` and `ETCD_ELECTION_TIMEOUT=2500`. Failover then takes longer.
@@ -339,23 +333,21 @@ RUNBOOKS = {
             - If the lag is falling, wait.
             - If the member's FSYNC or COMMIT latency is high, fix its disk.
               $ quorate doctor --explain slow-sync
-            - Otherwise check its CPU and its network link to the leader, or reduce the write rate. In `quorate top`,
-              press `p` to see the prefixes with the most writes.
+            - Otherwise check its CPU and its network link to the leader, or reduce the write rate.
         """,
     ),
     "even-voters": runbook(
         "The cluster has an even number of voters",
         meaning="All voters are running and their number is even. This is a warning.",
         impact="""
-            The extra voter adds no fault tolerance. Four voters tolerate one failure, as three do. Two voters tolerate
-            none.
+            Four voters tolerate one failure, as three do. Two voters tolerate none.
         """,
         confirm="""
             - Count the members that are not learners.
               $ etcdctl member list -w table
         """,
         fix="""
-            - If you are in the middle of adding or replacing members, finish that.
+            - If you are adding or replacing members, finish that.
             - To grow the cluster, add a learner, start it with the printed settings, and promote it.
               $ etcdctl member add etcd5 --learner --peer-urls=https://etcd5:2380
               $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote MEMBER_ID
@@ -366,10 +358,10 @@ RUNBOOKS = {
     "unstarted": runbook(
         "A member has never started",
         meaning="""
-            A member was added, or listed in `--initial-cluster`, but has never joined. This is an error if it is a
-            voter and one more failure would lose quorum. Otherwise it is a warning.
+            A member was added, or listed in `--initial-cluster`, but has never joined. This is a warning, or an error
+            if it is a voter and one more failure would lose quorum.
         """,
-        impact="An unstarted voter counts toward the quorum size but cannot vote, so it acts as a failed member.",
+        impact="An unstarted voter counts as a failed member.",
         confirm="""
             - Look for a member without client URLs, and check its peer URL.
               $ etcdctl member list --consistency=s -w table
@@ -383,7 +375,7 @@ RUNBOOKS = {
             - If it was added by mistake, remove it. This requires quorum. Do not remove it while doctor reports that
               members have diverged, or if its data directory has data that the others have lost.
               $ etcdctl member remove MEMBER_ID
-            - If adding it cost the cluster its quorum and it cannot be started, recover from quorum loss.
+            - If it has cost the quorum and cannot be started, recover from quorum loss.
               $ quorate doctor --explain members-down
         """,
     ),
@@ -396,8 +388,7 @@ RUNBOOKS = {
               $ quorate top
         """,
         fix="""
-            - If the learner is a standby in another region, leave it as it is, and ignore this check. Doctor still
-              reports a learner that is down or lags.
+            - If the learner is a standby, ignore this check. Doctor still reports a learner that is down or lags.
               $ quorate doctor --ignore=learners
             - Start any voter that is down. A promotion can raise the quorum size.
             - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
@@ -409,9 +400,8 @@ RUNBOOKS = {
     ),
     "versions-differ": runbook(
         "Members run different versions",
-        meaning="The members report more than one etcd version, or more than one Quorate version. This is a warning, "
-        "and is expected during an upgrade.",
-        impact="The cluster operates at the lowest minor version. Mixed versions are meant to be temporary.",
+        meaning="Their etcd or Quorate versions differ. This is a warning, and is expected during an upgrade.",
+        impact="The cluster operates at the lowest minor version.",
         confirm="""
             - Read the line that starts with "versions:".
               $ quorate doctor
@@ -420,8 +410,7 @@ RUNBOOKS = {
             - Start any member that is down, then take a backup.
               $ etcdctl snapshot save backup.db
             - If a member runs etcd 3.5, upgrade it to the latest 3.5 release before you move to a later minor version.
-            - Finish the upgrade or downgrade one member at a time. Install the new version, restart the member, and
-              wait until all voters are healthy.
+            - On one member at a time, install the version, restart, and wait until all voters are healthy.
               $ systemctl restart etcd
               $ ETCDCTL_ENDPOINTS=VOTER_URLS etcdctl endpoint health
         """,
@@ -446,8 +435,8 @@ RUNBOOKS = {
         fix="""
             - Check that doctor does not report `corrupt`, then take a backup.
               $ etcdctl snapshot save backup.db
-            - Upgrade to the latest patch release of the current minor version, then one minor version at a time.
-              Restart one member at a time, and wait until all voters are healthy.
+            - Upgrade to the latest patch release, and then one minor version at a time. Restart one member at a time,
+              and wait until all voters are healthy.
               $ systemctl restart etcd
               $ ETCDCTL_ENDPOINTS=VOTER_URLS etcdctl endpoint health
         """,
@@ -461,8 +450,7 @@ RUNBOOKS = {
               $ etcdctl endpoint status --cluster -w table
         """,
         fix="""
-            - To complete the downgrade, restart each member with the target version, one at a time. The downgrade ends
-              automatically after the last member.
+            - To complete the downgrade, restart each member with the target version, one at a time.
             - To abandon it instead, cancel it, and upgrade any member that already runs the older version.
               $ etcdctl downgrade cancel
         """,

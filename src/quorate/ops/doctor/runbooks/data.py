@@ -14,11 +14,10 @@ RUNBOOKS = {
     "corrupt": runbook(
         "Members have diverged, or the CORRUPT alarm is active",
         meaning="""
-            The CORRUPT alarm is active, members have different hashes at the same revision, or members have different
-            revisions at the same applied index. Or they differ in their users, their roles, the order of a role's
-            permissions, the auth revision, or whether authentication is enabled. No hash covers these, and comparing
-            them requires the root role. This is an error. Neither the alarm nor the majority identifies the correct
-            member.
+            The alarm is active, or members have different hashes at the same revision, or different revisions at the
+            same applied index. Or they differ in their users, their roles, the order of a role's permissions, the auth
+            revision, or whether authentication is enabled. No hash covers these, and comparing them requires the root
+            role. This is an error. Neither the alarm nor the majority identifies the correct member.
         """,
         impact="""
             Clients get different data from different members. While the alarm is active, the cluster rejects writes.
@@ -37,8 +36,7 @@ RUNBOOKS = {
               $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl role get ROLE -w json
         """,
         fix="""
-            - If doctor reports that all members now hold the same data, take a backup and clear the alarm. Nothing else
-              is needed.
+            - If doctor reports that all members now hold the same data, take a backup and clear the alarm.
               $ etcdctl snapshot save backup.db
               $ etcdctl alarm disarm
             - In every other case, follow "Resolve diverged data".
@@ -48,15 +46,15 @@ RUNBOOKS = {
     "no-space": runbook(
         "The NOSPACE alarm is active",
         meaning="""
-            A member's database reached `--quota-backend-bytes` and raised the NOSPACE alarm. The alarm stays active
-            until it is disarmed. This is an error.
+            A member's database reached `--quota-backend-bytes`. The alarm stays active until it is disarmed. This is an
+            error.
         """,
         impact="""
             All members reject puts and lease grants with `database space exceeded`. Reads, deletes, compaction and
             defragmentation still work.
         """,
         confirm="""
-            - List the alarms, and compare each member's database size with its quota.
+            - Compare each member's database size with its quota.
               $ etcdctl alarm list
               $ etcdctl endpoint status --cluster -w table
         """,
@@ -94,7 +92,7 @@ RUNBOOKS = {
         meaning=f"""
             A member's database file has reached {limit.QUOTA_WARNING:.0%} of its quota (a warning) or
             {limit.QUOTA_ERROR:.0%} (an error). Doctor also warns if a member's quota is at most half of the largest
-            quota in the cluster. During a NOSPACE alarm, the `no-space` finding lists the full databases instead.
+            quota in the cluster.
         """,
         impact="When any one member reaches its quota, it raises the NOSPACE alarm and the whole cluster rejects puts.",
         confirm="""
@@ -159,8 +157,8 @@ RUNBOOKS = {
     "fragmented": runbook(
         "A database file is mostly free space",
         meaning=f"""
-            A database file is larger than {limit.MIN_DEFRAG_BYTES // 10**6} MB and less than half of it is in use.
-            Compaction frees pages for reuse but does not shrink the file. This is a warning.
+            A database file is larger than {limit.MIN_DEFRAG_BYTES // 10**6} MB and less than half of it is in use. This
+            is a warning.
         """,
         impact="The file wastes disk space and makes snapshots larger. The quota applies to the file size.",
         confirm="""
@@ -215,7 +213,7 @@ RUNBOOKS = {
             warning. The check requires permission to read all keys.
         """,
         impact="""
-            Every write stores a full copy of the value until the next compaction, and is sent to all its watchers.
+            Every write is stored until the next compaction, and sent to all the key's watchers.
         """,
         confirm="""
             - Look at the key's recent revisions.
@@ -234,7 +232,7 @@ RUNBOOKS = {
         """,
         impact="Without a backup, you cannot recover from the loss of all disks or from an accidental delete.",
         confirm="""
-            - Check your backup job. On each member, this metric counts the snapshots served.
+            - Check your backup job, and count the snapshots that each member has served.
               $ curl -s http://127.0.0.1:2381/metrics | grep ^etcd_disk_backend_snapshot_duration_seconds_count
         """,
         fix="""
@@ -252,27 +250,24 @@ RUNBOOKS = {
         meaning=f"""
             No agent is active, the last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no
             snapshot after {limit.FIRST_SNAPSHOT_S // 60} minutes, or the test restore failed or has not succeeded for
-            {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or
-            the last upload is dated in the future. Or the archive and the cluster have had different data, or another
+            {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or the
+            last upload is dated in the future. Or the archive and the cluster have had different data, or another
             cluster uses the archive. Or a member has `--backup-identity` but no `--backup-recipient`, so it does not
-            encrypt. Doctor reads this from the metrics of members that have `--backup-url`. With
-            `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports gaps and clock jumps of
-            the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable. Doctor warns only if the
-            cluster has continuous backup.
+            encrypt. With `--backup-url=URL`, doctor reads the archive instead of the members' metrics, and also reports
+            gaps and clock jumps of the last {limit.RECENT_GAP_S // 3600} hours, and an unreadable archive.
         """,
         impact="The cluster keeps serving, but a restore may lose recent writes or fail.",
         confirm="""
             - List what can be restored. URL is the archive's directory or bucket.
               $ quorate backup list URL
-            - Read the agent's errors. A member's agent writes to the member's log, and the leader's agent uploads.
+            - Read the agent's errors. Normally, the leader's agent uploads.
               $ journalctl -u etcd | grep backup/agent
         """,
         fix="""
             - Until the backup works again, take snapshots by hand.
               $ etcdctl snapshot save backup.db
-            - If uploads have stopped, start the agent, or fix the error that it logs, such as expired credentials, a
-              full disk or an unreachable store. The agent keeps retrying. If it logs no error, compare the clocks of
-              the agent's machine and this one.
+            - If uploads have stopped, start the agent, or fix the error that it logs. If it logs no error, compare the
+              clocks of the agent's machine and this one.
             - If the agent logs `cannot create the archive`, set `--backup-recipient` on all members to a public key, or
               to `none` for unencrypted backups.
             - If a test restore failed or objects are missing, find out which points are affected. Add `--identity FILE`

@@ -15,11 +15,11 @@ RUNBOOKS = {
     "slow-sync": runbook(
         "WAL fsync is slow",
         meaning=_latency_meaning("WAL fsync latency", limit.SYNC_S),
-        impact="Every write waits for a WAL fsync on a quorum. Long fsyncs slow down writes and can cause elections.",
+        impact="Long fsyncs slow down every write, and can cause elections.",
         confirm="""
             - Watch the FSYNC column, which is the p99 of the last minute. A good disk stays below 10 ms.
               $ quorate top
-            - On the member's machine, look for a saturated disk and for other processes that write to it.
+            - On the member's machine, look for a saturated disk and other writers.
               $ iostat -x 1 5
               $ pidstat -d 1 5
         """,
@@ -38,14 +38,14 @@ RUNBOOKS = {
         confirm="""
             - Watch the COMMIT column, which is the p99 of the last minute. A good disk stays below 25 ms.
               $ quorate top
-            - On the member's machine, look for a saturated disk and for other processes that write to it.
+            - On the member's machine, look for a saturated disk and other writers.
               $ iostat -x 1 5
               $ pidstat -d 1 5
             - If the disk is idle, check whether a CPU limit throttles the member. That delays commits too.
         """,
         fix="""
             - Move other workloads off the data directory's disk, or use a faster one.
-            - If doctor also reports `fragmented`, defragment the member.
+            - If doctor also reports `fragmented`, defragment.
               $ quorate doctor --explain fragmented
         """,
     ),
@@ -62,8 +62,8 @@ RUNBOOKS = {
             - Fix packet loss or congestion, or move the members closer together.
             - If the latency is due to distance, set `--heartbeat-interval` to about the round-trip time and
               `--election-timeout` to ten times that. For example, set `ETCD_HEARTBEAT_INTERVAL=300` and
-              `ETCD_ELECTION_TIMEOUT=3000` on all members and restart them one at a time. A member does not start if the
-              election timeout is less than five times the heartbeat interval.
+              `ETCD_ELECTION_TIMEOUT=3000` on all members and restart them one at a time. The timeout must be at least
+              five times the interval.
         """,
     ),
     "slow-applies": runbook(
@@ -96,22 +96,20 @@ RUNBOOKS = {
         """,
         fix="""
             - Fix any `no-leader`, `slow-sync` or `slow-peers` finding first.
-            - Find the busiest writers and limit their rate. Press `p` to see the prefixes with the most writes.
+            - Press `p` to see the prefixes with the most writes, and slow down their writers.
               $ quorate top
         """,
     ),
     "saturation": runbook(
         "A member's event loop or CPU limit is close to saturation",
         meaning=f"""
-            In the last 5 minutes, a member has used more than {limit.CPU_SHARE:.0%} of its CPU limit. Or its event
-            loop has used more than {limit.CPU_SHARE:.0%} of a core, and more than {limit.TURN_CPU_S * 1000:.0f} ms
-            per iteration. A busy loop with shorter iterations is not reported, because it serves more load in larger
-            batches. This is a warning. Only Quorate members trigger it.
+            In the last 5 minutes, a member has used more than {limit.CPU_SHARE:.0%} of its CPU limit. Or its event loop
+            has used more than {limit.CPU_SHARE:.0%} of a core, and more than {limit.TURN_CPU_S * 1000:.0f} ms per
+            iteration. This is a warning. Only Quorate members trigger it.
         """,
         impact="""
-            One thread serves all requests of a member. Larger batches may still add some throughput, but latency rises
-            with the load, until requests time out. At a CPU limit, the kernel also pauses the member, which delays
-            heartbeats.
+            One thread serves all requests of a member, so latency rises with the load until requests time out. A CPU
+            limit also delays heartbeats.
         """,
         confirm="""
             - On the member, check whether the values stay high. Compacting or hashing a very large database can raise
@@ -126,8 +124,8 @@ RUNBOOKS = {
             - Find the clients that cause the load. Fix any `heavy-listers` or `hot-key` finding first.
               $ quorate clients
             - If only one member is busy, give the clients all endpoints, so that reads and watches are spread.
-            - Move the members to machines with faster cores. More cores do not help. More members do not help with
-              writes, because every member applies every write.
+            - Move the members to machines with faster cores. More cores do not help, and more members do not help with
+              writes.
             - Otherwise split the cluster: move a busy prefix and its clients to a second cluster. For Kubernetes, move
               events first, with the API server's `--etcd-servers-overrides`. The manual has the steps in Sizing >
               Splitting a cluster.
@@ -137,15 +135,15 @@ RUNBOOKS = {
         "A member is running out of file descriptors",
         meaning=f"""
             A member uses more than {limit.DESCRIPTOR_SHARE:.0%} of its file descriptors, or of the client connections
-            that they allow, or it has refused a client in the last {limit.RECENT_REFUSAL_S // 60} minutes. This is an
-            error if it has refused a client and is still that full. Otherwise it is a warning.
+            that they allow, or it has refused a client in the last {limit.RECENT_REFUSAL_S // 60} minutes. This is a
+            warning, or an error if it has refused a client and is still that full.
         """,
         impact="""
             At the limit, new clients cannot connect, and neither can doctor. Quorate keeps descriptors for its files,
-            its peers and the metrics port, and a few for each other client port. Upstream etcd may fail to open files.
+            peers and metrics. Upstream etcd may fail to open files.
         """,
         confirm="""
-            - On the member's machine, compare the usage with the limit, and count connections by client address.
+            - On the member's machine, compare the usage with the limit, and count each client's connections.
               $ curl -s http://127.0.0.1:2381/metrics | grep -E '^process_(open|max)_fds|^quorate_client_conn'
               $ ss -Htn 'sport = :2379' | awk '{sub(/:[0-9]+$/, "", $5); print $5}' | sort | uniq -c | sort -rn | head
         """,
@@ -175,7 +173,7 @@ RUNBOOKS = {
         "Events are queued for slow watchers",
         meaning=f"""
             More than {limit.PENDING_EVENTS:,} watch events are waiting to be sent on a member. This is a warning. Only
-            upstream etcd triggers it, because Quorate reports no pending events.
+            upstream etcd triggers it.
         """,
         impact="The queue uses memory. A watcher that falls behind a compaction is canceled.",
         confirm="""
@@ -191,8 +189,7 @@ RUNBOOKS = {
     "internal-errors": runbook(
         "A member has survived a bug",
         meaning="""
-            Quorate's own code has raised an unexpected exception since the member started. The finding names the part
-            that failed, and how often. This is a warning.
+            Quorate's own code has raised an unexpected exception since the member started. This is a warning.
         """,
         impact="""
             The member keeps serving. For `request` and `connection`, one request or connection has failed. For `audit`,
@@ -200,13 +197,14 @@ RUNBOOKS = {
             A bug in consensus, apply or storage stops the member instead.
         """,
         confirm="""
-            - On the member's machine, read the records. Each has the part, the error and its stack.
+            - On the member's machine, read the errors and their stacks.
               $ journalctl -u etcd | grep 'internal error'
             - Check whether the count still rises.
               $ curl -s http://127.0.0.1:2381/metrics | grep '^quorate_internal_errors_total'
         """,
         fix="""
-            - Report the bug with those records and Quorate's version. Read them first: an error may quote a name.
+            - Report the bug with those errors and Quorate's version. Read them first, because an error may quote a
+              name.
             - If the count still rises, restart the member while the others are healthy. That also clears the warning.
             - If the errors began with an upgrade, roll back.
             - If `data-comparison` keeps failing, no learner is promoted, and new members with `--autopilot` do not
@@ -223,8 +221,7 @@ RUNBOOKS = {
             their `/metrics` responses. This is a warning.
         """,
         impact="""
-            Raft does not depend on the wall clock. However, members can disagree on whether a JWT or a certificate is
-            valid, and their log timestamps cannot be compared.
+            Raft is not affected, but members can disagree on whether a JWT or a certificate is valid.
         """,
         confirm="""
             - On each machine, check that the clock is synchronized.

@@ -52,9 +52,9 @@ REPLACE_MEMBER = Procedure(
 RECOVER_QUORUM = Procedure(
     "Recover from quorum loss",
     parse_steps(f"""
-        - Use this procedure only if half of the voters or more are permanently lost. Writes that were acknowledged
-          shortly before the failure may be missing afterward. If no member has its data directory, follow "Restore the
-          continuous backup" instead, or "Restore a snapshot" if you have only a snapshot file.
+        - Use this procedure only if half of the voters or more are permanently lost, because it can lose the last
+          acknowledged writes. If no member has its data directory, follow "Restore the continuous backup" instead, or
+          "Restore a snapshot" if you have only a snapshot file.
         - Disable the service on every lost machine that may come back. Former members that start with their old data
           can form a second cluster. A member that was restarted on an empty disk counts as lost, not as a survivor.
         - If only one member survives, run this on its machine, and continue with step 6. If the member uses
@@ -113,9 +113,9 @@ RESTORE_BACKUP = Procedure(
     "Restore the continuous backup",
     parse_steps(rf"""
         - If the cluster still serves, first check on one machine that the archive restores with your key. For an
-          earlier state, add `--revision N` or `--to TIME`. If the check fails, leave the members running. Here and in
-          step 3, `ARCHIVE` is the archive's URL, and only an encrypted archive needs `--identity`. The file is not
-          encrypted, and its directory needs about three times the database's size.
+          earlier state, add `--revision N` or `--to TIME`. If the check fails, leave the members running. `ARCHIVE` is
+          the archive's URL, and only an encrypted archive needs `--identity`. The file is not encrypted, and needs
+          about three times the database's size.
           $ quorate restore "$ARCHIVE" --identity=backup.key --output=restore-check.db
           $ rm restore-check.db
         {_MOVE_DATA_ASIDE}
@@ -131,8 +131,8 @@ RESTORE_BACKUP = Procedure(
           machines.
           $ wait_member
           $ etcdctl endpoint health
-        - Follow "Resume the backups". Members with `--backup-url` resume on their own, and need only its last step. A
-          separate agent backs up nothing until you have done all steps.
+        - Follow "Resume the backups". Members with `--backup-url` need only its last step, but a separate agent needs
+          all.
     """),
 )
 
@@ -146,7 +146,7 @@ RESTORE_SNAPSHOT = Procedure(
         - On each member, restore the snapshot and start the server. If the cluster has been restored since the snapshot
           was taken, or if `etcdutl` is upstream's, add `--bump-revision=1000000000 --mark-compacted` and a new
           `--initial-cluster-token`, the same on all members. Raise that number by 1000000000 for each earlier restore
-          since the snapshot, or watch clients can miss events. Expect a log line that says `restored snapshot`.
+          since the snapshot, or watch clients can miss events. Expect the log line `restored snapshot`.
           $ etcdutl snapshot restore backup.db --data-dir="$DATA_DIR" --name="$NAME" \
               --initial-cluster="$INITIAL_CLUSTER" --initial-advertise-peer-urls="$PEER_URL" \
               && chown -R --reference="$DATA_DIR" "$DATA_DIR" && start_member
@@ -155,8 +155,8 @@ RESTORE_SNAPSHOT = Procedure(
           $ wait_member
           $ etcdctl endpoint health
           $ etcdctl get "" --prefix --keys-only --limit=10
-        - If the cluster has a continuous backup, follow "Resume the backups". Members with `--backup-url` normally
-          resume on their own, and need only its last step.
+        - If the cluster has a continuous backup, follow "Resume the backups". Members with `--backup-url` normally need
+          only its last step.
     """),
 )
 

@@ -14,8 +14,8 @@ RUNBOOKS = {
         "A member's certificate is expiring",
         meaning=f"A member's server or peer certificate, or an intermediate CA in its chain, is expiring. {_EXPIRY}",
         impact="""
-            After expiry, new connections to the member fail. Open connections continue, so the outage may begin only at
-            the next restart or network interruption.
+            After expiry, new connections to the member fail, so the outage may begin only at the next restart or
+            network interruption.
         """,
         confirm="""
             - On the member's machine, print the expiry dates.
@@ -89,8 +89,7 @@ RUNBOOKS = {
             - Restrict the client port to known clients with a firewall. Then take one or both of the next steps.
             - Require client certificates. Give every client a certificate first. Then restart the members one at a time
               with `https` client URLs, `--cert-file`, `--key-file`, `--trusted-ca-file` and `--client-cert-auth`.
-            - Enable authentication. Create a user and a role for every client first, because clients without
-              credentials are rejected afterward.
+            - Enable authentication. First create a user and a role for every client, or it is locked out.
               $ etcdctl user add root
               $ etcdctl role add root
               $ etcdctl user grant-role root root
@@ -105,7 +104,7 @@ RUNBOOKS = {
         "The peer port accepts unauthenticated connections",
         meaning="""
             A member advertises a non-loopback peer URL that uses plaintext or does not require a client certificate.
-            This is a warning. It is not reported together with `open-to-all`.
+            This is a warning.
         """,
         impact="Anyone who can reach the peer port can act as a member and bypass client authentication.",
         confirm="""
@@ -128,8 +127,7 @@ RUNBOOKS = {
     "peer-urls": runbook(
         "A member advertises an https peer URL but listens in plaintext",
         meaning="""
-            The member list has an `https` peer URL for a member whose peer port serves plaintext. This happens in the
-            middle of a switch to peer TLS. This is an error.
+            This happens in the middle of a switch to peer TLS. This is an error.
         """,
         impact="Open peer connections continue, but other members cannot reconnect to this member once they break.",
         confirm="""
@@ -149,10 +147,9 @@ RUNBOOKS = {
     "role-conflicts": runbook(
         "A role has conflicting permissions for one range",
         meaning="""
-            A role has entries with different types of access for the same key or range. If another of its permissions
-            starts at the same key, a grant can add an entry instead of changing the existing one. This is a warning.
-            Doctor checks it when authentication is enabled, and needs a user with the root role. It skips a range if
-            the order of the entries shows that the last grant was `readwrite`.
+            A role has entries with different types of access for the same key or range. A grant can cause that if
+            another permission starts at the same key. This is a warning. The check needs authentication and the root
+            role.
         """,
         impact="The role has the access of all entries. If a grant was meant to take access away, it had no effect.",
         confirm="""
@@ -162,7 +159,7 @@ RUNBOOKS = {
         fix="""
             - If the role should read and write there, it already can, and the extra entry is harmless.
             - Revoke the range, which removes all its entries. Then grant the access that the role should have. The
-              role's users cannot access the range in between. The finding has these commands for its role and range.
+              role's users cannot access the range in between.
               $ etcdctl role revoke-permission ROLE KEY --prefix
               $ etcdctl role grant-permission ROLE read KEY --prefix
         """,
