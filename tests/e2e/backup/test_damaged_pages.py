@@ -4,11 +4,14 @@ import hashlib
 import re
 import signal
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from quorate.client import BlockingClient
 from quorate.ops.backup import codec
+from quorate.ops.backup.errors import DamagedError
+from quorate.ops.backup.replay import open_snapshot
 from tests.compat.interchange.checksums import verified
 from tests.compat.members import SingleMember, copy_sparse, running_single
 from tests.e2e.backup.harness import AgentProcess, backing_up, content_of_file, fails, quorate, succeeds
@@ -119,11 +122,13 @@ def test_commands_refuse_a_damaged_data_directory_and_leave_it_unchanged(folder:
         assert ((folder / DB).read_bytes(), sorted((folder / DB).parent.iterdir())) == (content, names)
 
 
-def test_defrag_does_not_give_checksums_to_a_value_of_the_wrong_size(folder: Path) -> None:
+@pytest.mark.parametrize(("is_last", "error"), [(False, "element data"), (True, "after the last element")])
+def test_defrag_does_not_give_checksums_to_a_value_of_the_wrong_size(folder: Path, is_last: bool, error: str) -> None:
     content = bytearray((folder / "snapshot.db").read_bytes()[:-32])
-    content[content.index(GOOD) // 4096 * 4096 + 28] ^= 1  # the size of the page's first value
+    page = content.index(GOOD) // 4096 * 4096
+    content[page + 28 + 16 * (content[page + 10] - 1) * is_last] -= 1  # the size of the page's first or last value
     (folder / DB).write_bytes(content)
-    assert "element data" in etcdutl("defrag --data-dir=data", 1)
+    assert re.search(f"{error}.*quorate recover", etcdutl("defrag --data-dir=data", 1))
 
 
 @pytest.mark.parametrize("damage", ["value", "flag"])
@@ -156,6 +161,12 @@ def overwrite(path: Path, at: int, new: bytes) -> None:
     with path.open("r+b") as file:
         file.seek(at)
         file.write(new)
+
+
+def test_snapshot_of_an_earlier_agent_is_verified_before_it_becomes_a_base(folder: Path) -> None:
+    (folder / "bad.db").write_bytes(with_digest(damaged(folder, "value")))
+    with open(folder / "bad.db", "rb") as file, pytest.raises(DamagedError, match="checksum mismatch"):
+        open_snapshot(file, SimpleNamespace(name="bad.db"))
 
 
 @pytest.mark.parametrize("damage", ["value", "flag"])
