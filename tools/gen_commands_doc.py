@@ -21,8 +21,8 @@ from quorate.cli.etcdctl.commands import ROOT as ETCDCTL  # noqa: E402
 from quorate.cli.etcdutl.commands import ROOT as ETCDUTL  # noqa: E402
 from quorate.cli.framework.command import Command  # noqa: E402
 from quorate.cli.framework.flags import Flag  # noqa: E402
-from quorate.cli.quorate.commands import ROOT as QUORATE  # noqa: E402
-from quorate.cli.quorate.commands import Passthrough  # noqa: E402
+from quorate.cli.main.commands import ROOT as QUORATE  # noqa: E402
+from quorate.cli.main.commands import Passthrough  # noqa: E402
 
 PAGE = ROOT / "docs/reference/commands.md"
 
@@ -72,7 +72,7 @@ def declared(command: Command) -> Command:
     if not isinstance(command, Passthrough):
         return command
     if command.name == "certs":
-        return command.declaration().replace(use=certs._parser("quorate certs").usage % {"prog": command.name})
+        return command.declaration().replace(use=certs.ROOT.use.removeprefix("quorate-"))
     return command.declaration().replace(use=command.name) if command.name == "benchmark" else command
 
 

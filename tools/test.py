@@ -66,7 +66,7 @@ def named_paths(arguments: list[str]) -> list[str]:
     parser.add_argument(*OPTIONS_WITH_VALUE, action="append")
     others = parser.parse_known_args(arguments)[1]
     paths = [os.path.relpath(ROOT / each, ROOT) for each in others if (ROOT / each.partition("::")[0]).exists()]
-    return [each for each in paths if each.partition("/")[0] == "tests"]
+    return [each for each in paths if each.partition("/")[0] in ("tests", "bench")]
 
 
 def pytest_command(workers: int, *arguments: str) -> list[str]:

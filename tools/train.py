@@ -31,7 +31,7 @@ ROUNDS = ((1, 200), (64, 2048))  # requests in flight, and in all
 LAUNCHER = """
 import ctypes, signal
 signal.signal(signal.SIGRTMIN, lambda *_: ctypes.CDLL(None).exit(0))
-from quorate.cli.etcd import main
+from quorate.cli.etcd.command import main
 main()
 """
 

@@ -20,6 +20,7 @@ from bench.kubernetes import backups
 from bench.kubernetes.results import Sample
 from bench.settings import tuned
 from tests.support.certificates import Authority
+from tests.support.go import go_build
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.tls_members import TlsCluster
@@ -87,19 +88,16 @@ def workspace() -> Iterator[Path]:
             signal.signal(number, handler)
 
 
-def go_build(executable: Path, *sources: Path, module: Path = SOURCE) -> Path:
-    """Build the given files, or else the load generator, with a module that pins etcd's client and gRPC."""
-    if shutil.which("go") is None:
-        raise BenchmarkError("cannot build the load generator: install Go 1.26 or later")
-    environment = {**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(executable.parent)}
-    if subprocess.call(["go", "build", "-C", module, "-trimpath", "-o", executable, *sources], env=environment):
-        raise BenchmarkError(f"failed to build the load generator in {sources[0].parent if sources else SOURCE}")
-    return executable
+def _build(executable: Path, *sources: Path) -> Path:
+    try:
+        return go_build(executable, *sources, module=SOURCE)
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise BenchmarkError(f"failed to build the load generator, which needs Go: {error}") from None
 
 
 def build_load(package: Path, scratch: Path) -> Path:
     """Build the Go files of another benchmark's package, and return the executable."""
-    return go_build(scratch / "load", *sorted(package.resolve().glob("*.go")))
+    return _build(scratch / "load", *sorted(package.resolve().glob("*.go")))
 
 
 def build_generator(scratch: Path) -> Path:
@@ -109,7 +107,7 @@ def build_generator(scratch: Path) -> Path:
     executable = cache / f"bench-kubernetes-{digest[:12]}"
     if executable.exists():
         return executable
-    built = go_build(scratch / "generator")
+    built = _build(scratch / "generator")
     cache.mkdir(parents=True, exist_ok=True)
     partial = executable.with_suffix(f".{os.getpid()}")
     try:

@@ -44,7 +44,7 @@ COMMANDS: Final[tuple[Fault, ...]] = (
             "tests/e2e/backup/test_plaintext.py"
             "::test_plaintext_after_encryption_is_refused_only_by_a_member_that_encrypts"
         ),
-        "cli/etcd/self_restore.py",
+        "ops/backup/self_restore.py",
         "    if encrypts:\n",
         "    if False:\n",
     ),

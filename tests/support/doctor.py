@@ -9,7 +9,7 @@ from quorate.ops.probe.metrics import Growth, Metrics
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.tls.validity import Validity
-from tests.support.in_process import etcdctl
+from tests.support.in_process import inspect
 from tests.support.oracle import Member
 
 NOW = datetime(2026, 6, 1, 12, tzinfo=UTC)
@@ -52,4 +52,4 @@ def healthy() -> ClusterState:
 def doctor(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
     """Run doctor with a short sampling period."""
     with patch.multiple(cluster_module, WATCHED_S=0.1, MAX_SAMPLING_S=0.3):
-        return etcdctl(member, "doctor", *args)
+        return inspect(member, "doctor", *args)

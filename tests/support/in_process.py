@@ -15,7 +15,7 @@ import pytest
 
 from quorate.cli.etcdctl import main as etcdctl_main
 from quorate.cli.framework.process import STOP_SIGNALS
-from quorate.cli.quorate import main as quorate_main
+from quorate.cli.main import program as quorate_main
 from tests.support.oracle import Member, environment
 
 
@@ -44,6 +44,11 @@ def etcdctl(member: Member, *args: str) -> CompletedProcess[str]:
     """Run an etcdctl command against a member."""
     words = ["etcdctl", f"--endpoints={member.endpoint}", *args]
     return _run(lambda: etcdctl_main.run(words[1:]), words, {})
+
+
+def inspect(member: Member, *args: str) -> CompletedProcess[str]:
+    """Run a `quorate` command against a member."""
+    return quorate(f"--endpoints={member.endpoint}", *args)
 
 
 def quorate(*args: str, env: Mapping[str, str] | None = None) -> CompletedProcess[str]:

@@ -30,7 +30,7 @@ from tests.support.waiting import until
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"  # programs that make installs
 KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # display name of each kind of server in reports
-use_fork_server = False  # set by tests/conftest.py; benchmarks must measure ordinary processes
+use_fork_server = False  # set by conftest.py; benchmarks must measure ordinary processes
 common_flags: list[str] = []  # also set there; a member's own flags override these
 REFERENCE = "3.7"  # the version of etcd that Quorate implements
 

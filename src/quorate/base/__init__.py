@@ -7,6 +7,5 @@
   (whether members have the same data).
 - Network: `addresses`, `urls`, `dns` with `resolv_conf`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`, `backup_status`.
-- Logging: `throttle`, `bugs` (the record of an internal error), `child_bugs` (the same in a child process),
-  `python_variables` (advice after a crash).
+- Logging: `throttle`, `bugs` (the record of an internal error), `child_bugs` (the same in a child process).
 """

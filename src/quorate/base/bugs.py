@@ -10,7 +10,6 @@ import traceback
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.python_variables import crash_advice
 from quorate.base.units import MINUTE
 
 HEADLINE: Final = "internal error"  # how the message of each record begins
@@ -47,8 +46,6 @@ class BugLog:
         self._logged.add(bug)
         if self._suppressed:
             fields["suppressed"], self._suppressed = self._suppressed, 0
-        if advice := crash_advice():
-            fields["advice"] = advice
         text = f"{HEADLINE}; {effect}"
         self._write("base/bugs.py", text, part=part, error=_summary(error), **fields, stacktrace=stack_of(error))
 

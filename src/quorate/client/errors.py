@@ -15,6 +15,7 @@ lazy from typing import Final
 
 from quorate import errors
 from quorate.errors import RpcError
+lazy from quorate.base.tls_errors import go_error_text
 
 
 class EtcdError(Exception):
@@ -26,7 +27,11 @@ class EtcdError(Exception):
     - `maybe_applied`: true if a write may have been applied despite the error, for example because the connection broke
       or the call timed out after the request was sent. The client does not retry such a write. Read the current state
       before you retry it.
+    - `connection_error`: if the call timed out because no endpoint could be reached, the last cause, such as
+      `connection refused`. Otherwise it is empty.
     """
+
+    connection_error = ""
 
     def __init__(self, code: int, text: str, maybe_applied: bool = False) -> None:
         super().__init__(text)
@@ -110,19 +115,27 @@ class SnapshotError(EtcdError):
 
 def deadline_error(dial_error: OSError | None = None) -> EtcdError:
     """Return the error for a call that timed out before it was sent. `dial_error` is the last connection error."""
-    text = "context deadline exceeded"
-    if dial_error is not None:
-        from quorate.base.tls_errors import go_error_text
+    if dial_error is None:
+        return DeadlineError("context deadline exceeded", False)
+    cause = go_error_text(dial_error)
+    error = DeadlineError(f"context deadline exceeded: last connection error: {cause}", False)
+    error.connection_error = cause
+    return error
 
-        text += f": last connection error: {go_error_text(dial_error)}"
-    return DeadlineError(text, False)
+
+def cause_of(error: Exception) -> str:
+    """Return why an endpoint could not be reached, or else the error's text."""
+    return (error.connection_error if isinstance(error, EtcdError) else "") or str(error)
 
 
 def with_reason(error: EtcdError, reason: str) -> EtcdError:
     """If a call timed out during a retry, add why the earlier attempt failed. Return any other error unchanged."""
     if not reason or error.code != errors.DEADLINE_EXCEEDED:
         return error
-    return DeadlineError(f"{error.text}; an earlier attempt failed: {reason}", error.maybe_applied)
+    earlier = f"; an earlier attempt failed: {reason}"
+    explained = DeadlineError(error.text + earlier, error.maybe_applied)
+    explained.connection_error = error.connection_error and error.connection_error + earlier
+    return explained
 
 
 class GreetingError(OSError):
@@ -132,8 +145,6 @@ class GreetingError(OSError):
     """
 
     def __init__(self, reason: BaseException | None) -> None:
-        from quorate.base.tls_errors import go_error_text
-
         super().__init__(f"error reading server preface: {go_error_text(reason) if reason is not None else 'EOF'}")
 
 

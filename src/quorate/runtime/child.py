@@ -18,7 +18,6 @@ from contextlib import ExitStack, suppress
 from typing import IO, TYPE_CHECKING, Any, Final
 
 from quorate.base.bugs import HEADLINE
-from quorate.base.python_variables import crash_advice
 from quorate.base.units import SECOND
 from quorate.interfaces import Log, Timer
 
@@ -199,8 +198,6 @@ class Child:
         if status is not None:
             self._cancel_timer()
             self.release()
-            if status == 1 and (advice := crash_advice()):  # Python's status after an uncaught exception
-                self.log.warn(CALLER, f"the {self.name} failed", advice=advice)
             if self.exited(status):
                 self._restart()
 

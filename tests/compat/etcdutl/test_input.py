@@ -7,24 +7,25 @@ import socket
 import tarfile
 import tempfile
 from collections.abc import Callable
+from compression import zstd
 from pathlib import Path
 
 import pytest
 
 from quorate.base.dns import Names
-from quorate.cli.etcdutl.compressed import SnapshotDisk, zstd_module
-from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.interfaces import NullLog
+from quorate.ops.backup.compressed import SnapshotDisk
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.runtime.disk import OsDisk
+from quorate.runtime.resolve import resolve_host
 from quorate.server.boot.url_compare import difference, no_address
 from tests.compat.etcdutl.comparison import Pair, quorate
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
 Compress = Callable[[bytes], bytes]
-FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd_module().compress}
+FORMATS: dict[str, Compress] = {"gzip": gzip.compress, "zstd": zstd.compress}
 
 
 @pytest.fixture

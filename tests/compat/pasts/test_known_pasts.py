@@ -175,7 +175,7 @@ def test_recover_does_not_promise_converted_keys_from_the_wal_alone():
         with open(f"{member.data_dir}/member/snap/db", "r+b") as file:
             file.write(bytes(8192))
         done = run(*QUORATE, "recover", f"--data-dir={member.data_dir}", "--dry-run", "-w", "json")
-        assert json.loads(done.stdout)["mayLoseWrites"], done.stderr
+        assert json.loads(done.stdout)["may_lose_writes"], done.stderr
 
 
 @pytest.mark.parametrize("version", ["3.5", "3.6", "3.7", "quorate"])

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.kubernetes.processes import go_build
 from quorate.storage.bolt import Db
 from tests.support.bolt import copy_of, open_bytes
+from tests.support.go import go_build
 from tests.support.oracle import ROOT
 from tests.unit.storage.bolt.model import Changes, DeepTree
 

@@ -13,7 +13,6 @@ import websocket
 from etcd3gw.client import Etcd3Client
 from etcd3gw.watch import Watcher
 
-from bench.kubernetes.processes import go_build
 from quorate import errors
 from quorate.client import BlockingClient, CompactedError, PermissionDeniedError
 from tests.compat.gateway.recorded import b64
@@ -21,6 +20,7 @@ from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
 from tests.e2e.proxy.readers import metric, values
 from tests.support.cluster import Cluster, cluster
+from tests.support.go import go_build
 from tests.support.oracle import QUORATE_ETCDCTL, ROOT, environment
 from tests.support.waiting import until
 

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import sys
+from compression import zstd
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import count
@@ -16,7 +17,6 @@ import pytest
 
 from quorate.cli.quorate.shared import archive as archive_cli
 from quorate.client import BlockingClient
-from quorate.ops.backup import codec
 from quorate.ops.backup.agent.maintenance import Job, run_job
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.clock import TOLERANCE_US
@@ -214,8 +214,8 @@ def test_encrypted_archive_contains_no_plaintext_key_value_or_user(recorded):
         assert not [secret for secret in secrets if secret in content + bytes(path.relative_to(recorded.archive))]
         if path.suffix != ".json":
             assert content.startswith(b"age-encryption.org/v1\n")
-            with pytest.raises(codec.zstd().ZstdError):
-                codec.zstd().decompress(content)
+            with pytest.raises(zstd.ZstdError):
+                zstd.decompress(content)
 
 
 def test_restore_selects_latest_state_a_time_or_the_state_before_a_delete(recorded, tmp_path):
@@ -303,7 +303,7 @@ def test_agent_refuses_bad_settings_before_it_writes(tmp_path, flag, expected):
 
 INTERRUPTED = """
 import signal
-from quorate.cli.quorate.main import main
+from quorate.cli.main.program import main
 from quorate.ops.backup import restore
 
 def write_snapshot(file, *_):

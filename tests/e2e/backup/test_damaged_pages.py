@@ -3,13 +3,13 @@
 import hashlib
 import re
 import signal
+from compression import zstd
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from quorate.client import BlockingClient
-from quorate.ops.backup import codec
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.replay import open_snapshot
 from tests.compat.interchange.checksums import verified
@@ -173,7 +173,7 @@ def test_snapshot_of_an_earlier_agent_is_verified_before_it_becomes_a_base(folde
 def test_damaged_snapshot_that_an_earlier_agent_has_archived_is_not_restored(folder: Path, damage: str) -> None:
     content = damaged(folder, damage)
     (good,) = folder.glob("archive/*/snapshots/*")
-    packed = codec.zstd().compress(with_digest(content))
+    packed = zstd.compress(with_digest(content))
     bad = good.with_name(f"{good.name.rpartition('-')[0]}-{hashlib.sha256(packed).hexdigest()[:16]}.db.zst")
     bad.write_bytes(packed)
     done = quorate("backup", "verify", "archive")

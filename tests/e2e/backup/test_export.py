@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.quorate.commands import ROOT
-from quorate.cli.quorate.main import Quorate
+from quorate.cli.main.commands import ROOT
+from quorate.cli.main.program import Quorate
 from quorate.ops.keys.map_writer import END_MARKER
 from quorate.ops.keys.paging import Pager
 from tests.e2e.backup.exports import export as export_json

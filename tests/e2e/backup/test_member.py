@@ -18,7 +18,6 @@ from unittest.mock import Mock
 import pyrage
 import pytest
 
-from quorate.cli.etcd.backup import STAGING
 from quorate.cli.etcd.configfile import read_config_file
 from quorate.cli.etcd.flags import FLAGS, definitions
 from quorate.cli.etcd.settings import resolve
@@ -33,6 +32,7 @@ from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
+from quorate.server.boot.dirs import STAGING
 from quorate.testing import EmbeddedMember
 from tests.e2e.backup.harness import DEFAULT_TICK, files_in, short_intervals
 from tests.e2e.backup.members import RESTORE, has_archived, histories, put, refusal, wait_archived

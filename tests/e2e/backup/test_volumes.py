@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.etcd.restore_staging import Staging, clean_up, has_files
 from quorate.client import BlockingClient
+from quorate.ops.backup.restore_staging import Staging, clean_up, has_files
 from quorate.ops.offline.files import Paths
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.storage.wal_record import wal_name

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.etcd.backup import STAGING
+from quorate.server.boot.dirs import STAGING
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 

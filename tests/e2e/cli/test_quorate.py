@@ -129,7 +129,7 @@ def test_server_as_pid_1_exits_with_status_0_on_sigterm(tmp_path: Path) -> None:
 
 
 def test_connection_settings_work_as_flags_and_as_environment_variables(url: str, run_in_process: RunInProcess) -> None:
-    expected = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "history", "/app/key", "-w", "json")[1]
+    expected = run(*QUORATE, f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "history", "/app/key", "-w", "json")[1]
     found = [
         stdout_of(run_in_process("--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json", "history", "/app/key")),
         stdout_of(run_in_process("history", "/app/key", "--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json")),

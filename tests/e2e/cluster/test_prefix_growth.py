@@ -11,7 +11,7 @@ from quorate.client import BlockingClient, EtcdError, PermissionDeniedError
 from quorate.proto.v3lock_pb2 import LockRequest
 from tests.e2e.deploy.files import certs
 from tests.support.autopilot import LEAK_FLAGS, leak_until
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
+from tests.support.oracle import QUORATE, Member, run, running
 from tests.support.rpc import Client
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
@@ -21,7 +21,7 @@ SHOWN = r'"/secret\"}\n\x1b\xff/"'
 
 
 def finding(member: Member, *flags: str) -> str:
-    report = json.loads(run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", "-wjson", *flags).stdout)
+    report = json.loads(run(*QUORATE, f"--endpoints={member.endpoint}", "doctor", "-wjson", *flags).stdout)
     (found,) = [each for each in report["findings"] if each["check"] == "prefix-growth"]
     return f"{found['severity']}: {found['text']}"
 

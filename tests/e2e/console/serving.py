@@ -12,7 +12,7 @@ from typing import IO, Any
 from urllib.parse import urlsplit
 
 from tests.support.internal_errors import checked_log
-from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_process
+from tests.support.oracle import QUORATE, Member, environment, start_process
 from tests.support.waiting import until
 
 ON_DEMAND = (
@@ -83,8 +83,8 @@ class Console:
 
 @contextmanager
 def console(endpoint: str, *flags: str) -> Iterator[Console]:
-    """Run `etcdctl console` during a with block, and start a session."""
-    command = [*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
+    """Run `quorate console` during a with block, and start a session."""
+    command = [*QUORATE, f"--endpoints={endpoint}", "console", "--no-browser"]
     read, write = os.pipe()
     with open(read) as stdout, checked_log("the console") as log:
         with open(write, "w") as pipe:

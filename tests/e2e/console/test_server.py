@@ -27,7 +27,7 @@ from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
 from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.internal_errors import checked_log
-from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, running
+from tests.support.oracle import QUORATE, Member, environment, running
 from tests.support.waiting import until
 
 HTML = "<img src=x onerror=alert(1)>"
@@ -458,7 +458,7 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
         f'#!/bin/sh\necho "$1" > {seen}.new\nmv {seen}.new {seen}\nwhile [ -e {stay} ]; do sleep 0.05; done\n'
     )
     browser.chmod(0o755)
-    command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "console"]
+    command = [*QUORATE, f"--endpoints={member.endpoint}", "console"]
     env = environment() | {"BROWSER": f"{browser} %s", "HOME": str(tmp_path)}
     with (
         checked_log("the console") as log,

@@ -14,8 +14,9 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from quorate.cli.certs.command import make, parse
+from quorate.cli.certs.command import make
 from tests.compat.etcdctl.output import as_printed_by_3_5
+from tests.support.certs import parse
 from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     QUORATE_ETCDCTL,

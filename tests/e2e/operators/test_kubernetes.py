@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.certs.command import make, parse
+from quorate.cli.certs.command import make
 from tests.e2e.operators.site import Site
+from tests.support.certs import parse
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("ci")]
 

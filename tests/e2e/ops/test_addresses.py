@@ -29,7 +29,7 @@ from quorate.tls.validity import Validity
 from tests.e2e.ops.recording import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.support.certificates import Authority
-from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
+from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
 from tests.support.tiers import BOTH_KINDS
@@ -328,6 +328,6 @@ def test_doctor_names_an_expired_peer_ca_and_an_expired_client_certificate(tmp_p
         assert found.text.startswith(f"the certificate of the CA in --peer-trusted-ca-file of {name} expired on ")
         old = authority.issue("old", "client", valid=expired)
         tls = [f"--cacert={authority.cert}", f"--cert={old.cert}", f"--key={old.key}"]
-        done = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *tls, "--command-timeout=1s", "doctor")
+        done = run(*QUORATE, f"--endpoints={url}", *tls, "--command-timeout=1s", "doctor")
     assert done.returncode == 2
     assert "Cause: the certificate of this client expired on " in done.stderr

@@ -140,11 +140,6 @@ def test_file_that_another_program_has_wrapped_is_accepted() -> None:
         assert read(yaml.safe_dump(values, default_flow_style=flow)) == values
 
 
-def test_revert_reads_values_as_earlier_releases_have_imported_them() -> None:
-    text = "a: x #y\nb: &c d\nc: |\nd: x\n  y\ne: x\u2029"
-    assert list(read_export(text.encode(), is_revert=True).values.values()) == [b"x", b"d", b"", b"x y", b"x"]
-
-
 def test_scalar_is_the_text_that_was_typed() -> None:
     words = WORDS[:-2]
     assert read("".join(f"{word}: {word}\n" for word in words)) == {word: word for word in words}

@@ -11,7 +11,7 @@ from quorate.client import Client
 from quorate.ops.keys.history import DELETE, PUT, Revision, history
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, difference, render
 from quorate.testing import EmbeddedMember
-from tests.support.in_process import etcdctl
+from tests.support.in_process import etcdctl, inspect
 from tests.support.oracle import Member, running
 
 
@@ -129,7 +129,7 @@ def test_history_command_prints_revisions_diffs_and_errors() -> None:
             etcdctl(member, "put", "a", value)
         etcdctl(member, "del", "a")
         etcdctl(member, "put", "a", "again")
-        shown = re.sub(r"  (-|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|WRITTEN) +", "  ", etcdctl(member, "history", "a").stdout)
+        shown = re.sub(r"  (-|\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|WRITTEN) +", "  ", inspect(member, "history", "a").stdout)
         assert shown == (
             "REVISION  VERSION  CHANGE  SIZE  LINES  LEASE\n"
             "       5  1  put      5 B  +1 -0\n"
@@ -138,19 +138,19 @@ def test_history_command_prints_revisions_diffs_and_errors() -> None:
             "       2  1  put      7 B  +2 -0\n"
         )
         changed = "--- revision 2\n+++ revision 3\n@@ -1,2 +1,2 @@\n one\n-two\n+2\n"
-        assert etcdctl(member, "history", "a", "--diff=3").stdout == changed
-        assert etcdctl(member, "history", "a", "--diff=2..3").stdout == changed
-        result = json.loads(etcdctl(member, "history", "a", "--limit=1", "-w", "json").stdout)
+        assert inspect(member, "history", "a", "--diff=3").stdout == changed
+        assert inspect(member, "history", "a", "--diff=2..3").stdout == changed
+        result = json.loads(inspect(member, "history", "a", "--limit=1", "-w", "json").stdout)
         assert (result["key"], result["more"]) == ("YQ==", True)
         newest = {"type": "PUT", "mod_revision": 5, "create_revision": 5, "version": 1, "lease": 0, "value": "YWdhaW4="}
         result["history"][0].pop("written", None)
         assert result["history"] == [newest]
-        assert etcdctl(member, "history", "b").stdout == (
+        assert inspect(member, "history", "b").stdout == (
             "no revisions found: the key never existed, or was deleted before the last compaction; "
             "--from URL searches a backup\n"
         )
-        assert etcdctl(member, "history").returncode == 128
-        assert etcdctl(member, "history", "a", "--diff=x").returncode == 128
+        assert inspect(member, "history").returncode == 128
+        assert inspect(member, "history", "a", "--diff=x").returncode == 128
         etcdctl(member, "compaction", "5")
-        gone = etcdctl(member, "history", "a", "--diff=2..5")
+        gone = inspect(member, "history", "a", "--diff=2..5")
         assert (gone.returncode, "revision 2 is compacted" in gone.stderr) == (1, True)

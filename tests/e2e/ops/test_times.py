@@ -10,15 +10,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorate.cli.etcdctl.timespec import parse_time_flag, parse_when, show_time
 from quorate.cli.framework.program import ExitError
+from quorate.cli.shared.timespec import parse_time_flag, parse_when, show_time
 from quorate.client import Client, EtcdError
 from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.insight_pb2 import RevisionAtResponse, TimesOfResponse
 from quorate.server.maintenance.revision_times import RevisionTimes
-from tests.support.in_process import etcdctl
+from tests.support.in_process import etcdctl, inspect
 from tests.support.oracle import running
 from tests.support.tiers import BOTH_KINDS
 
@@ -140,8 +140,8 @@ def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
                 assert await times_of(client, [revision, revision + 2]) == [(at, at), (at, next_at)]
                 words = ("history", "/registry/pods/a", "--limit=4")
                 shown = f"{show_time(renewals[38][0])}..{show_time(renewals[39][0])[11:]}"
-                assert shown in (await asyncio.to_thread(etcdctl, member, *words)).stdout.splitlines()[4]
-                step = json.loads((await asyncio.to_thread(etcdctl, member, *words, "-w", "json")).stdout)["history"][3]
+                assert shown in (await asyncio.to_thread(inspect, member, *words)).stdout.splitlines()[4]
+                step = json.loads((await asyncio.to_thread(inspect, member, *words, "-w", "json")).stdout)["history"][3]
                 assert (step["written_between"], "written" in step) == ([renewals[38][0], renewals[39][0]], False)
             await client.compact(renewals[20][1])
             with pytest.raises(UnknownTimeError):
@@ -238,7 +238,7 @@ def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
         assert etcdctl(member, "get", "a", "--at", "1 hour ago").returncode == 1
         assert etcdctl(member, "get", "a", "--at", "soon").returncode == 128
         assert etcdctl(member, "get", "a", "--at", "1m", "--rev=2").returncode == 128
-        day, clock = etcdctl(member, "history", "a").stdout.splitlines()[1].split()[1:3]
+        day, clock = inspect(member, "history", "a").stdout.splitlines()[1].split()[1:3]
         assert re.fullmatch(r"\d\d:\d\d:\d\d", clock)
         assert etcdctl(member, "get", "a", f"--at={day} {clock}").stdout == "a\nold\n"  # the start of that second
         assert "--at" not in etcdctl(member, "get", "--help").stdout
@@ -351,7 +351,7 @@ def test_history_works_without_permission_to_read_leases(kind: str) -> None:
             assert etcdctl(member, *args.split()).returncode == 0, args
         member.stop()
         member.start()
-        shown = etcdctl(member, "--user=ada:a", "history", "/app/a")
+        shown = inspect(member, "--user=ada:a", "history", "/app/a")
         assert [line.split()[:2] for line in shown.stdout.splitlines()[1:]] == [["3", "-"], ["2", "-"]], shown
         at = etcdctl(member, "--user=ada:a", "get", "/app/a", "--at=1h")
         assert (at.returncode, "no revision is recorded" in at.stderr) == (1, True), at

@@ -29,7 +29,7 @@ from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, environment
 from tests.support.terminal import Terminal
 
-TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+TOP = [sys.executable, "-m", "quorate"]
 RESTORE_SCREEN = b"\x1b[?25h\x1b[?1049l"  # shows the cursor and leaves the alternate screen
 
 
@@ -327,7 +327,7 @@ def test_terminal_is_restored_after_signals_suspension_and_a_crash() -> None:
             assert terminal.end() == 0
 
         crash = (
-            "import quorate.cli.quorate.top.frame as f; f.members = None;import quorate.cli.etcdctl.main as m; m.main()"
+            "import quorate.cli.quorate.top.frame as f; f.members = None;import quorate.cli.main.program as m; m.main()"
         )
         with Terminal(
             [sys.executable, "-c", crash, f"--endpoints={member.endpoint}", "top"], environment()

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.kubernetes.processes import go_build
 from quorate.proxy.upstream import CONNECT_S
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
 from tests.support.cluster import Cluster
+from tests.support.go import go_build
 from tests.support.oracle import ROOT, Member, has_upstream
 from tests.support.ports import free_port
 from tests.support.tiers import BOTH_KINDS

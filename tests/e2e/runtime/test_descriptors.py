@@ -7,7 +7,7 @@ from urllib.request import urlopen
 import pytest
 
 from quorate.ops.probe.metrics import Metrics
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run
+from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, run
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
@@ -52,7 +52,7 @@ def test_one_client_port_may_use_the_share_of_all_and_the_other_ports_still_work
 
         assert run(*QUORATE_ETCDCTL, f"--endpoints={local}", "put", "k", "v").stdout == "OK\n"
         assert receives(links[0], b"events")
-        report = run(*QUORATE_ETCDCTL, f"--endpoints={local}", "doctor")
+        report = run(*QUORATE, f"--endpoints={local}", "doctor")
         assert f"error: descriptors\n  Problem: {member.name} has recently refused clients" in report.stdout
 
 

@@ -9,7 +9,7 @@ import dns.resolver
 import pytest
 
 from quorate.base.dns import LookupFailedError, Names, Service, initial_members, service_of
-from quorate.cli.srv import look_up
+from quorate.cli.shared.srv import look_up
 from quorate.client.direct import _connected
 from quorate.client.link import _addresses
 from quorate.client.target import parse_target

@@ -7,13 +7,12 @@ LIMIT=$((256 << 20))
 PLAINTEXT_URL=http://127.0.0.1:2479  # for the load, because emulated encryption is slow
 
 log() { journalctl --sync && journalctl -u etcd -o cat "$@"; }
-untraced() { local -; set +x; "$@"; }  # the trace of operator.sh has thousands of lines
 trap '[ $? = 0 ] || log -n 100' EXIT
 
 first_boot() {
     . step-3.sh
     systemctl start etcd  # returns when the member has notified systemd
-    untraced . step-4.sh
+    . step-4.sh
     grep -q native__mypyc "/proc/$(systemctl show etcd -P MainPID)/maps"
     systemctl show etcd -P After | grep -qw remote-fs.target
     log | grep "following the machine's memory"
@@ -24,7 +23,7 @@ first_boot() {
 }
 
 second_boot() {
-    untraced . /etc/etcd/operator.sh
+    . /etc/etcd/operator.sh
     systemctl is-active etcd
     log --boot=-1 | grep "received signal; shutting down"
     log --boot=-1 | grep "etcd.service: Deactivated successfully"
@@ -35,6 +34,11 @@ second_boot() {
     events=/sys/fs/cgroup/system.slice/etcd.service/memory.events
     grep "^max [1-9]" $events  # the load has reached the limit
     grep -x "oom_kill 0" $events
+
+    # A shell would expand the $, and keep the carriage return.
+    printf '%s\r\n' 'ETCD_BACKUP_URL="/backups/a b"' ' AWS_SECRET_ACCESS_KEY = a$b&c=' >/etc/etcd/backup.env
+    (. /etc/etcd/operator.sh && test "$ARCHIVE $(printenv AWS_SECRET_ACCESS_KEY)" = '/backups/a b a$b&c=')
+    rm /etc/etcd/backup.env
 
     systemctl stop etcd
     if log | grep -E "Failed with result|internal error|mincore is not available|in pure Python"; then exit 1; fi

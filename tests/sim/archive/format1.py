@@ -3,8 +3,8 @@
 import hashlib
 import io
 import json
+from compression import zstd
 
-from quorate.ops.backup import codec
 from quorate.ops.backup.agent.continuity import change_hash_of
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
 from quorate.ops.backup.objects import history_name, segment_name, snapshot_name
@@ -46,7 +46,7 @@ def _snapshot(world, history, reason):
 
 
 def _pack(plain):
-    content = codec.zstd().compress(plain)
+    content = zstd.compress(plain)
     return content, f"{WRITER}-{hashlib.sha256(content).hexdigest()[:16]}"
 
 

@@ -180,7 +180,7 @@ class FakeFile(FakeBackend):
     def size_in_use(self):
         return 16384
 
-    def hash(self, done):
+    def hash(self, done, call):
         self.loop.soon(lambda: done(4242))
 
     def defragment(self, done):

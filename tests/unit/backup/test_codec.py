@@ -4,6 +4,7 @@ import errno
 import io
 import shutil
 import subprocess
+from compression import zstd
 from pathlib import Path
 from typing import Any
 
@@ -133,5 +134,5 @@ def test_age_keygen_derives_the_same_public_key() -> None:
 
 def test_zstd_command_reads_and_writes_the_same_format() -> None:
     data = b"value" * 100_000
-    assert command("zstd", "-d", stdin=codec.zstd().compress(data)) == data
-    assert codec.zstd().decompress(command("zstd", stdin=data)) == data
+    assert command("zstd", "-d", stdin=zstd.compress(data)) == data
+    assert zstd.decompress(command("zstd", stdin=data)) == data

@@ -4,12 +4,13 @@ import hashlib
 import io
 import json
 import re
+from compression import zstd
 from dataclasses import replace
 from types import SimpleNamespace
 
 from quorate.mvcc.record import encode_key_value, key_value_fields
 from quorate.mvcc.revision import revision_key
-from quorate.ops.backup import codec, database
+from quorate.ops.backup import database
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
@@ -79,7 +80,7 @@ class Uploader:
         return encode_key_value(b"%d" % revision, revision, revision, 1, self.cluster[revision - 2].encode(), 0)
 
     def _pack(self, plain):
-        content = codec.zstd().compress(plain)
+        content = zstd.compress(plain)
         return content, f"{self.head.writer}-{hashlib.sha256(content).hexdigest()[:16]}"
 
     def _upload(self, name, content):

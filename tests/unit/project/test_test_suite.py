@@ -29,7 +29,7 @@ def test_no_module_imports_from_a_test_module() -> None:
 @pytest.mark.parametrize(
     ("line", "paths"),
     [
-        ("-x tests/sim ./tests/conftest.py::name", ["tests/sim", "tests/conftest.py::name"]),
+        ("-x tests/sim ./tests/e2e/conftest.py::name", ["tests/sim", "tests/e2e/conftest.py::name"]),
         ("-k tests", []),
         ("--ignore tests/sim --deselect tests/unit tests/fuzz", ["tests/fuzz"]),
         ("--basetemp docs --ignore=tests/sim", []),

@@ -11,8 +11,8 @@ from time import perf_counter
 from quorate.cli.benchmark.context import Context
 from quorate.cli.benchmark.pool import Conn
 from quorate.cli.benchmark.report import LatencyReport
-from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.terminal import Bar
+from quorate.cli.shared.formats import public_text
 from quorate.errors import RpcError
 from quorate.wire.headers import Field
 

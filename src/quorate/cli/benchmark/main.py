@@ -10,12 +10,12 @@ lazy import uvloop
 from quorate.cli.benchmark.commands import ROOT
 from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError
 from quorate.cli.benchmark.pool import Pool
-from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.cli.framework.process import run_process
 from quorate.cli.framework.program import ERROR, ExitError, Program
 from quorate.cli.framework.terminal import name_and_password
+from quorate.cli.shared.formats import public_text
 from quorate.client.policy import client_limits
 from quorate.client.target import TlsOptions
 from quorate.errors import RpcError

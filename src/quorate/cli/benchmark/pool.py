@@ -9,7 +9,7 @@ from itertools import cycle
 
 from quorate import errors
 from quorate.base.tls_errors import go_error_text
-from quorate.cli.etcdctl.session import public_text
+from quorate.cli.shared.formats import public_text
 from quorate.client import methods
 from quorate.client.link import Link, Stream, connect, one_answer
 from quorate.client.method import Message, Method

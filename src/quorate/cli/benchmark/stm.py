@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError, numbered_key
 from quorate.cli.benchmark.load import Rate
 from quorate.cli.benchmark.pool import Conn, Pool
-from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.terminal import Bar
+from quorate.cli.shared.formats import public_text
 from quorate.client import methods, ops
 from quorate.client.method import Method
 from quorate.client.queueing import before_request, join_request, joined_at

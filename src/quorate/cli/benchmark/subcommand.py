@@ -10,12 +10,12 @@ from quorate.cli.benchmark import commands
 from quorate.cli.benchmark.context import Context
 from quorate.cli.benchmark.main import Benchmark
 from quorate.cli.benchmark.pool import Pool
-from quorate.cli.etcdctl.access import access_of, simple_or_json
-from quorate.cli.etcdctl.context import Context as EtcdctlContext
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.guide import GuidedProgram
 from quorate.cli.framework.process import run_process
-from quorate.cli.quorate.flags import FLAGS_NOTE, GLOBAL_FLAGS
+from quorate.cli.shared.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context as ClusterContext
+from quorate.cli.shared.flags import FLAGS_NOTE, GUIDED_FLAGS
 from quorate.client.policy import client_limits
 
 _ABOUT = """\
@@ -40,14 +40,14 @@ _DESCRIPTIONS = {
     "watch-latency": "Measure the time from a write to its watch event",
     "lease-keepalive": "Renew leases",
 }
-_CONNECTION_FLAGS = {flag.name for flag in GLOBAL_FLAGS}
+_CONNECTION_FLAGS = {flag.name for flag in GUIDED_FLAGS}
 
 ROOT = commands.ROOT.replace(
     name="quorate benchmark",
     long=_ABOUT,
     example=_EXAMPLES,
     commands=[each.replace(short=_DESCRIPTIONS.get(each.name, each.short)) for each in commands.ROOT.commands],
-    flags=[*[flag for flag in commands.GLOBAL_FLAGS if flag.name not in _CONNECTION_FLAGS], *GLOBAL_FLAGS],
+    flags=[*[flag for flag in commands.GLOBAL_FLAGS if flag.name not in _CONNECTION_FLAGS], *GUIDED_FLAGS],
 )
 
 
@@ -63,11 +63,10 @@ class BenchmarkSubcommand(GuidedProgram, Benchmark):
             print(json.dumps(result | context.json_fields))
 
     def make_pool(self, context: Context) -> Pool:
-        etcdctl = EtcdctlContext(context.path)
-        etcdctl.values, etcdctl.changed = context.values, context.changed
-        etcdctl.matches_upstream = self.matches_upstream
-        context.as_json = simple_or_json(etcdctl)
-        access = access_of(etcdctl)
+        cluster = ClusterContext(context.path)
+        cluster.values, cluster.changed = context.values, context.changed
+        context.as_json = simple_or_json(cluster)
+        access = access_of(cluster)
         limits = client_limits(
             int(access.keepalive_s * 1e9), int(access.keepalive_timeout_s * 1e9), access.max_receive_bytes
         )

@@ -16,8 +16,8 @@ from quorate.cli.benchmark.context import Context, RefusedError, numbered_key
 from quorate.cli.benchmark.load import Call, Rate, Run
 from quorate.cli.benchmark.pool import Pool
 from quorate.cli.benchmark.report import LatencyReport
-from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.terminal import Bar
+from quorate.cli.shared.formats import public_text
 from quorate.client import methods
 from quorate.client.link import Stream
 from quorate.errors import RpcError

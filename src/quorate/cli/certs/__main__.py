@@ -1,5 +1,5 @@
 """`python -m quorate.cli.certs`."""
 
-from quorate.cli.certs import main
+from quorate.cli.certs.command import main
 
-raise SystemExit(main())
+main()

@@ -1,5 +1,5 @@
 """`python -m quorate.cli.etcd`."""
 
-from quorate.cli.etcd import main
+from quorate.cli.etcd.command import main
 
 main()

@@ -14,9 +14,6 @@ from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
 from quorate.runtime.settings import MemberSettings, has_identity_without_recipient, member_has_data
 
-STAGING: Final = "self-restore.tmp"
-"""The directory in which a member builds its restored files. It is in the data directory, or in `member/snap`."""
-
 _DEPENDENT: Final = (
     "backup-recipient", "backup-keep", "backup-work-dir", "backup-restore-if-empty", "backup-identity",
 )  # fmt: skip
@@ -80,7 +77,7 @@ def _check_restore(_: Values, settings: MemberSettings) -> None:
 
 
 def _check_agent(values: Values, settings: MemberSettings) -> None:
-    from quorate.ops.backup.codec import parse_recipients, wants_plaintext, zstd
+    from quorate.ops.backup.codec import parse_recipients, wants_plaintext
     from quorate.ops.backup.errors import ArchiveError
     from quorate.ops.backup.policy import parse_policy
     from quorate.ops.backup.scratch import Scratch
@@ -97,7 +94,6 @@ def _check_agent(values: Values, settings: MemberSettings) -> None:
         name = "backup-work-dir"
         Scratch(settings.backup_work_dir).file().close()
         name = "backup-url"
-        zstd()
         open_store(settings.backup_url)
     except ArchiveError as error:
         advice = "; set this flag to a writable directory that exists" if name == "backup-work-dir" else ""
@@ -131,6 +127,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     from quorate.runtime.child import relay
     from quorate.runtime.disk import OsDisk
     from quorate.runtime.startup.archive import read_result, spawn_restore
+    from quorate.server.boot.dirs import STAGING
     from quorate.storage.wal import has_segments
 
     server, has_data = settings.server, member_has_data(settings)

@@ -6,10 +6,10 @@ import sys
 import time
 
 from quorate.base.gotext import encode, quote
-from quorate.cli.etcdctl.access import access_of, with_clients
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, INVALID_INPUT, ExitError
 from quorate.cli.framework.terminal import Bar
+from quorate.cli.shared.access import access_of, with_clients
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.access import Access

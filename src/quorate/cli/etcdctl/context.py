@@ -9,14 +9,16 @@ lazy from importlib import import_module
 lazy from typing import Any
 
 from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import SHADOWED
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError
-from quorate.cli.framework.program import Context as BaseContext
-lazy from quorate.cli.etcdctl.connect import apply_environment, discovered, open_session
+from quorate.cli.shared.context import Context as ClusterContext
+lazy from quorate.cli.etcdctl.connect import open_session
 lazy from quorate.cli.etcdctl.printers import Printer
 lazy from quorate.cli.etcdctl.session import CallError, Session
 lazy from quorate.client import kv_codec, methods
 lazy from quorate.client.method import Message, Method
 lazy from quorate.proto import rpc_pb2 as pb
+lazy from quorate.runtime.log.zap import ZapLog
 
 FORMATS = {
     "simple": "simple:SimplePrinter",
@@ -37,7 +39,7 @@ def make_printer(name: str, hexadecimal: bool) -> Printer:
     return printer
 
 
-class Context(BaseContext):
+class Context(ClusterContext):
     """One run of one command."""
 
     def __init__(self, path: Sequence[Command]) -> None:
@@ -45,20 +47,6 @@ class Context(BaseContext):
         self._printer: Printer | None = None
         self._session: Session | None = None
         self._opened: list[Session] = []
-        self._endpoints: list[str] = []
-
-    def endpoints(self) -> list[str]:
-        """Return the endpoints from the SRV records of --discovery-srv, or else --endpoints. Raises ExitError."""
-        if not self._endpoints:
-            if domain := self.text("discovery-srv"):
-                self._endpoints = discovered(domain, self.text("discovery-srv-name"), self.on("insecure-discovery"))
-            # An environment file may leave quotes around the whole list, which makes it one CSV field.
-            self._endpoints = self._endpoints or [
-                each.strip()
-                for field in self.strings("endpoints")
-                for each in ([field] if field.startswith(("unix:", "unixs:")) else field.split(","))
-            ]
-        return self._endpoints
 
     def selected_endpoints(self) -> list[str]:
         """Return the endpoints to query: the given ones, or with --cluster all client URLs of the members."""
@@ -68,11 +56,6 @@ class Context(BaseContext):
         failure = "failed to fetch endpoints from etcd cluster member list: {}"
         answer = self.call(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True), wrap=failure)
         return [url for member in answer.members for url in member.clientURLs]
-
-    @property
-    def command_timeout_s(self) -> float:
-        """The timeout for calls that have one."""
-        return self.seconds("command-timeout")
 
     @property
     def session(self) -> Session:
@@ -89,9 +72,18 @@ class Context(BaseContext):
 
     def prepare(self) -> None:
         """Read the environment and choose the printer, unless that was done before."""
+        super().prepare()
         if self._printer is None:
-            apply_environment(self)
             self._printer = make_printer(self.text("write-out"), self.on("hex"))
+
+    def on_conflict(self, variable: str) -> None:
+        """Fail, as upstream does."""
+        ZapLog().fatal("flags/flag.go:86", SHADOWED, environment_variable=variable)
+        raise ExitError(ERROR)
+
+    def no_response_text(self, text: str) -> str:
+        """Return upstream's text, which names no endpoint."""
+        return text
 
     @property
     def printer(self) -> Printer:

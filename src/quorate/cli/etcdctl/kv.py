@@ -10,7 +10,7 @@ from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_arg
 from quorate.client.kv_codec import DELETE_RANGE_FIELDS, PUT_FIELDS, RANGE_FIELDS, Request
 from quorate.client.ranges import span
 lazy from quorate.cli.etcdctl.printers.simple import SimplePrinter
-lazy from quorate.cli.etcdctl.timespec import revision_then
+lazy from quorate.cli.shared.timespec import revision_then
 lazy from quorate.client import methods
 lazy from quorate.proto import rpc_pb2 as pb
 

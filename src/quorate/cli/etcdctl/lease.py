@@ -6,10 +6,10 @@ from collections import deque
 from quorate import errors
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.kv import hex_id
-from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.framework.flags import parse_int64
 from quorate.cli.framework.program import BAD_CONNECTION, ExitError, bad_args
+from quorate.cli.shared.formats import lease_id
 from quorate.client import methods
 from quorate.client.direct import DirectCall
 from quorate.client.policy import backoff_s, clock_s

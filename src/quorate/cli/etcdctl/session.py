@@ -12,6 +12,7 @@ lazy from typing import Any
 from quorate import errors
 from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
+from quorate.cli.shared.formats import public_text
 from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
 from quorate.client.errors import GreetingError, Unprocessed, is_indeterminate
@@ -26,7 +27,6 @@ lazy from quorate.client.method import Message, Method
 lazy from quorate.runtime.log.zap import ZapLog
 
 SEND_BYTES = 2 << 20
-KNOWN = frozenset(each.text for each in vars(errors).values() if isinstance(each, RpcError))
 
 
 class CallError(ExitError):
@@ -41,18 +41,6 @@ class CallError(ExitError):
         """Whether an idempotent call may succeed if it is repeated."""
         is_busy = self.text in (errors.TOO_MANY_REQUESTS.text, errors.AUTH_OLD_REVISION.text)
         return is_busy or is_indeterminate(RpcError(self.code, self.text))
-
-
-def public_text(error: RpcError) -> str:
-    """Format an error as etcd's client does: known messages have no "rpc error" prefix."""
-    if error.text in KNOWN or error.text in (grpc.DEADLINE.text, grpc.CANCELED.text):
-        return error.text
-    return errors.rpc_text(error)
-
-
-def client_log() -> ZapLog:
-    """Return the stderr logger of etcd's client library. It is imported late, because most commands log nothing."""
-    return ZapLog()
 
 
 def handshake_text(error: Exception) -> str:
@@ -302,7 +290,7 @@ class Session:
         if error is grpc.DEADLINE and self.dial_error and self._conn is None:
             code = text.partition(" desc = ")[0]
             text = f"{code} desc = latest balancer error: {dial_text(self.dial_error, self._dialled)}"
-        client_log().warn(
+        ZapLog().warn(
             "v3/retry_interceptor.go:68",
             "retrying of unary invoker failed",
             logger=self._log_name,

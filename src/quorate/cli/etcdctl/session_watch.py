@@ -4,7 +4,8 @@ import sys
 import time
 
 from quorate import errors
-from quorate.cli.etcdctl.session import CallError, Session, public_text
+from quorate.cli.etcdctl.session import CallError, Session
+from quorate.cli.shared.formats import public_text
 from quorate.client.direct import DirectCall
 from quorate.client.methods import WATCH
 from quorate.client.policy import LOGINS_MAX, backoff_s, is_denial, stale_reason

@@ -6,15 +6,17 @@ import time
 from quorate.base.gotext import format_duration
 from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.session import CallError, client_log, public_text
+from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import INTERRUPTED, ExitError
 from quorate.cli.framework.terminal import Bar
+from quorate.cli.shared.formats import public_text
 from quorate.client import methods
 from quorate.client.errors import SnapshotError
 from quorate.client.snapshot import SnapshotFile
 from quorate.errors import RpcError, path_error, reason_of
 from quorate.proto import rpc_pb2 as pb
 from quorate.version import ETCD_VERSION
+lazy from quorate.runtime.log.zap import ZapLog
 
 CALLER = "snapshot/v3_snapshot.go"
 LIBRARY = f"v3@v{ETCD_VERSION}/maintenance.go"
@@ -35,7 +37,7 @@ def save(context: Context) -> None:
     except OSError as error:
         reason = path_error("open", f"{path}.part", error)
         raise ExitError(INTERRUPTED, f"could not open {path}.part ({reason})") from None
-    log = client_log()
+    log = ZapLog()
     log.info(f"{CALLER}:83", "created temporary db file", path=file.part)
     try:
         call = session.open(methods.SNAPSHOT, limit_s=limit_s)

@@ -1,8 +1,9 @@
 """The declarations of etcdutl's commands: names, flags, help texts, and the function that runs each."""
 
-from quorate.cli.etcdctl.flags import WRITE_OUT_FLAG, restore_flags
+from quorate.cli.etcdutl.flags import restore_flags
 from quorate.cli.framework.command import COMPLETION, Command
 from quorate.cli.framework.flags import number, seconds, switch, text
+from quorate.cli.shared.flags import WRITE_OUT_FLAG
 
 LOCK_TIMEOUT_S = 10
 

@@ -1,37 +1,13 @@
 """The context of an etcdutl command: its flags, the disk and a log."""
 
-import sys
-from datetime import datetime
 from functools import cached_property
-from json import dumps
 
 from quorate.cli.etcdutl.commands import LOCK_TIMEOUT_S
 from quorate.cli.framework.program import Context as BaseContext
+from quorate.cli.shared.console_log import ConsoleLog
 from quorate.interfaces import Log
 from quorate.runtime.disk import OsDisk
-lazy from quorate.cli.etcdutl.compressed import SnapshotDisk
-
-
-class ConsoleLog(Log):
-    """Writes the format of zap's console encoder: time, level, caller, message and fields, separated by tabs."""
-
-    def debug(self, caller: str, msg: str, **fields: object) -> None: ...
-
-    def info(self, caller: str, msg: str, **fields: object) -> None:
-        self._write("info", caller, msg, fields)
-
-    def warn(self, caller: str, msg: str, **fields: object) -> None:
-        self._write("warn", caller, msg, fields)
-
-    def error(self, caller: str, msg: str, **fields: object) -> None:
-        self._write("error", caller, msg, fields)
-
-    def _write(self, level: str, caller: str, msg: str, fields: dict[str, object]) -> None:
-        parts = [datetime.now().astimezone().isoformat(timespec="seconds").replace("+00:00", "Z"), level, caller, msg]
-        if fields:
-            parts.append(dumps(fields, ensure_ascii=False))
-        sys.stderr.write("\t".join(parts) + "\n")
-        sys.stderr.flush()
+lazy from quorate.ops.backup.compressed import SnapshotDisk
 
 
 class Context(BaseContext):

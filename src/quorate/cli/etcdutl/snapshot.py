@@ -7,13 +7,12 @@ from quorate.cli.etcdutl.context import Context
 from quorate.cli.etcdutl.printer import check_format, hash_row, render, status_row
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import Bar
-lazy from quorate.base.dns import LookupFailedError, Names
 lazy from quorate.ops.offline.files import require_file
 lazy from quorate.ops.offline.hashkv import hash_kv
 lazy from quorate.ops.offline.restore import BUMP, CALLER, RestoreOptions, for_file, repeat_advice
 lazy from quorate.ops.offline.restore import restore as restore_snapshot
 lazy from quorate.ops.offline.status import snapshot_status
-lazy from quorate.server.boot.url_compare import ResolveError
+lazy from quorate.runtime.resolve import resolve_host
 
 
 def status(context: Context) -> None:
@@ -55,14 +54,6 @@ def restore(context: Context) -> None:
     )
     context.log.info(CALLER, text)
     context.log.info(CALLER, repeat_advice(f"--bump-revision={2 * BUMP} --mark-compacted"))
-
-
-def resolve_host(host_port: str) -> list[str]:
-    """Look up the addresses of a peer URL's host."""
-    try:
-        return Names().tcp_addresses(host_port)
-    except LookupFailedError as error:
-        raise ResolveError(str(error)) from None
 
 
 def _progress() -> Callable[[int, int], None]:

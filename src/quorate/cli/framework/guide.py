@@ -10,8 +10,8 @@ lazy from textwrap import fill
 
 from quorate.base.gotext import encode, quote
 from quorate.cli.framework.command import Command, find, word_index
-from quorate.cli.framework.flags import Flag
-from quorate.cli.framework.program import ERROR, Program
+from quorate.cli.framework.flags import Flag, UsageError
+from quorate.cli.framework.program import ERROR, Context, Program
 lazy from quorate.cli.framework.usage import default_suffix, flag_label, is_similar
 
 WIDTH = 79
@@ -30,7 +30,6 @@ _ALIASES = {
 class GuidedProgram(Program):
     """A program whose help is written for newcomers."""
 
-    matches_upstream = False
     aliases = tuple(_ALIASES.items())
     flags_note = ""  # printed below the global flags
 
@@ -43,6 +42,11 @@ class GuidedProgram(Program):
             text = f"unknown command {quote(rest[at])} for {quote(_full_name(path))}"
             return self.usage_error(f"{text}\n\nDid you mean this?\n{similar}" if similar else text, path)
         return super().run(words)
+
+    def check(self, command: Command, context: Context) -> None:
+        if command.choices and (len(context.args) != 1 or context.args[0] not in command.choices):
+            raise UsageError(f"expected one of {', '.join(command.choices)}")
+        super().check(command, context)
 
     def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
         """Return the subcommands that a mistyped word may have meant."""
@@ -60,14 +64,19 @@ class GuidedProgram(Program):
 
     def usage_text(self, path: Sequence[Command]) -> str:
         command, name = path[-1], _full_name(path)
-        arguments = " COMMAND" if command.commands else command.use.removeprefix(command.name).replace(" [options]", "")
+        arguments = (
+            " COMMAND"
+            if command.commands
+            else command.use[len(command.use.partition(" ")[0]) :].replace(" [options]", "")
+        )
         parts = [f"Usage:\n  {name}{arguments}{'' if command.plain else ' [flags]'}\n"]
         if command.commands:
             parts += _command_sections(command)
         if command.example:
             parts.append("Examples:\n" + "".join([f"  {line}".rstrip() + "\n" for line in command.example.split("\n")]))
-        parts.append(_flag_section("Flags", [flag for each in path[1:] for flag in each.flags]))
-        if not command.plain:
+        has_global_flags = bool(path[0].commands)
+        parts.append(_flag_section("Flags", [flag for each in path[has_global_flags:] for flag in each.flags]))
+        if has_global_flags and not command.plain:
             parts += [_flag_section("Global flags", path[0].flags), _paragraphs(self.flags_note)]
         if command.commands:
             parts.append(_paragraphs(f'Run "{name} COMMAND --help" for more about a command.'))

@@ -14,11 +14,11 @@ from difflib import get_close_matches
 
 from google.protobuf import json_format
 
-from quorate.cli.etcdctl.access import access_of, simple_or_json
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, is_ansi_terminal, paint
 from quorate.cli.quorate.shared.hints import plural
+from quorate.cli.shared.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import path_error
 from quorate.ops.backup.errors import ArchiveError
@@ -236,7 +236,7 @@ def states(state: ClusterState) -> list[tuple[str, str]]:
 
 
 def versions(state: ClusterState) -> list[tuple[str, str]]:
-    """Return the name of each member that responds, and the server that it runs, such as "Quorate 0.2.0"."""
+    """Return the name of each member that responds, and the server that it runs, such as "Quorate 0.6.0"."""
     names = {each.ID: each.name for each in state.listed()}
     return sorted(
         (names.get(each.id) or each.endpoint, software(each.status.version, each.quorate_version()))

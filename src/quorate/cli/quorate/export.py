@@ -11,14 +11,14 @@ from typing import BinaryIO, Final
 
 from quorate import errors
 from quorate.base.gotext import encode
-from quorate.cli.etcdctl.access import access_of, cluster_errors
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.cli.quorate.shared.archive import explained, warn
 from quorate.cli.quorate.shared.export_file import file_error
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.selection import revision_of, selection_of
 from quorate.cli.quorate.shared.snapshot_flag import opened_snapshot, snapshot_path
+from quorate.cli.shared.access import access_of, cluster_errors
+from quorate.cli.shared.context import Context
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
 from quorate.ops.backup.scratch import Scratch

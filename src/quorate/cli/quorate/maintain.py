@@ -4,11 +4,11 @@ import json
 import sys
 from dataclasses import asdict
 
-from quorate.cli.etcdctl.access import access_of, simple_or_json
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.repair import in_session
+from quorate.cli.shared.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.ops.repair.maintain import PROBLEM, STARTED, WARNING, Event, Options, Round
 from quorate.ops.repair.session import Session
 from quorate.ops.repair.view import View

@@ -14,13 +14,13 @@ import time
 from quorate.base.throttle import Throttle
 from quorate.base.units import SECOND
 from quorate.base.urls import UrlError, check_advertised, unique_urls
-from quorate.cli.etcdctl.access import access_of, simple_or_json
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import command_line
 from quorate.cli.quorate.shared.repair import in_session
+from quorate.cli.shared.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.ops.repair.remove import Removal, members_named, plan_removal
 from quorate.ops.repair.replace import Replacement, prepare
 from quorate.ops.repair.replace_plan import Plan, Request, RunningError, TakenError

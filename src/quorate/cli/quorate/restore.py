@@ -6,17 +6,16 @@ from contextlib import ExitStack, closing
 from typing import Final
 
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
-from quorate.cli.etcdctl.access import simple_or_json
-from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdutl.compressed import SnapshotDisk
-from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.archive import opened, refuse_data_dir, target_of, url_of, warn
 from quorate.cli.quorate.shared.hints import plural
+from quorate.cli.shared.access import simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.errors import reason_of
 from quorate.interfaces import NullLog
 from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.compressed import SnapshotDisk
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
 from quorate.ops.backup.restore import Restored, locate_for_restore, restore_file, restore_member
@@ -27,6 +26,7 @@ from quorate.ops.offline.files import BackupError, leaves, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.restore import BUMP, CALLER, RestoreOptions, for_file, repeat_advice, restore
 from quorate.runtime.disk import OsDisk
+from quorate.runtime.resolve import resolve_host
 from quorate.storage.schema import KEY
 
 _MEMBER_FLAGS: Final = (

@@ -5,12 +5,12 @@ from datetime import datetime
 
 from quorate.base.gotext import format_duration
 from quorate.base.units import SECOND, human_bytes
-from quorate.cli.etcdctl.access import access_of, simple_or_json
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
 from quorate.cli.quorate.shared.reports import as_json, fetch_reports, milliseconds, sort_order, warn_of_failures
+from quorate.cli.shared.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.client.ranges import range_text
 from quorate.ops.probe.clients import fetch_slow, phases, user_text
 from quorate.proto.clients_pb2 import SlowCall, SlowResponse

@@ -4,12 +4,13 @@ import hashlib
 import json
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from compression import zstd
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice
-from typing import IO, Final
+from typing import IO, Final, cast
 
 from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.ops.backup import codec
@@ -160,10 +161,9 @@ def _discard(fetching: Future[IO[bytes]]) -> None:
 
 @contextmanager
 def _unpacking(item: Snapshot | Segment, packed: IO[bytes]) -> Iterator[IO[bytes]]:
-    zstd = codec.zstd()
     try:
         with zstd.ZstdFile(packed) as source:
-            yield source
+            yield cast(IO[bytes], source)
     except (zstd.ZstdError, EOFError, ValueError) as error:
         raise DamagedError(item.name, f"is corrupt: {error}") from None
 

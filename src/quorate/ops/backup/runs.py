@@ -1,11 +1,11 @@
 """Lists the segments of a history quickly and in little memory. The default policy keeps up to 172,800 of them."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from compression import zstd
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from typing import Final
 
-from quorate.ops.backup import codec
 from quorate.ops.backup.objects import CHANGES, ENCRYPTED, FOREVER, SEGMENT, Segment, parse_name
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Entry, Store
@@ -31,7 +31,7 @@ class Run:
 
     def segments(self) -> list[Segment]:
         """Return the segments, in order."""
-        lines = (line.split() for line in codec.zstd().decompress(self.packed).decode().splitlines())
+        lines = (line.split() for line in zstd.decompress(self.packed).decode().splitlines())
         return [item for name, size in lines if isinstance(item := parse_name(name, int(size)), Segment)]
 
 
@@ -66,7 +66,7 @@ def _pack(first: int, last: int, furthest: str, entries: list[Entry | Segment]) 
         len(entries),
         sum(each.size for each in entries),
         len(entries) - text.count(ENCRYPTED),
-        codec.zstd().compress(text.encode(), 1),
+        zstd.compress(text.encode(), 1),
     )
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from quorate.client import methods
 from quorate.client.aio import Client
-from quorate.client.errors import EtcdError, PermissionDeniedError
+from quorate.client.errors import EtcdError, PermissionDeniedError, cause_of
 from quorate.client.method import Message, Method
 from quorate.client.target import parse_targets
 from quorate.ops.keys.times import revision_at
@@ -153,7 +153,7 @@ class Session:
             reply.members = await client.members(linearizable=False)
             reply.status = await client.status()
         except (EtcdError, OSError, ValueError) as error:
-            text = str(error).removeprefix("context deadline exceeded: last connection error: ")
+            text = cause_of(error)
             refusal = error if isinstance(error, PermissionDeniedError) else None
             return _Reply(endpoint, error=f"{endpoint}: {text}", refusal=refusal)
         if not all(each.ID for each in reply.members):

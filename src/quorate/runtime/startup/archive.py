@@ -1,4 +1,4 @@
-"""Runs the child process that reads the archive for a member without data (`quorate.cli.etcd.self_restore`)."""
+"""Runs the child process that reads the archive for a member without data (`quorate.ops.backup.self_restore`)."""
 
 import json
 import socket
@@ -15,7 +15,7 @@ from quorate.runtime.child import relay, spawn
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 
-RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
+RESTORE_MODULE: Final = "quorate.ops.backup.self_restore"
 
 
 class Result(NamedTuple):

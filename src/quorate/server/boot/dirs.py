@@ -8,6 +8,8 @@ from quorate.base.start_error import StartError
 from quorate.errors import path_error
 from quorate.interfaces import Disk, Log
 
+STAGING: Final = "self-restore.tmp"
+"""The directory in which a member builds its restored files. It is in the data directory, or in `member/snap`."""
 RESTORING: Final = "member.tmp"
 """The name of the `member` directory while a snapshot is being restored into it."""
 

@@ -51,7 +51,7 @@ class Archive:
             raise AssertionError(f"{self._node.name} restores without --backup-restore-if-empty")
         self.restoring = True
         self._site.reach("restores begun")
-        self._node.disk.remove_tree("d/member")  # as in cli.etcd.self_restore
+        self._node.disk.remove_tree("d/member")  # as in ops.backup.self_restore
         self._node.loop.later(self._node.rng.randrange(2 * SECOND), finish)
 
     def _error(self) -> str:

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from quorate.base.dns import LookupFailedError
 from quorate.base.urls import split_host_port
 from quorate.cli.framework.program import ERROR, Context, ExitError
-from quorate.cli.srv import discover
+from quorate.cli.shared.srv import discover
 from quorate.proxy.tcp import Remote, TcpProxy, listen_tcp, lookup_host
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.process import announce, raise_descriptor_limit

@@ -11,7 +11,7 @@ from quorate.base.start_error import StartError
 from quorate.base.urls import parse_url
 from quorate.cli.framework.flags import incomplete_key_pair
 from quorate.cli.framework.program import ERROR, Context, ExitError
-from quorate.cli.srv import discover
+from quorate.cli.shared.srv import discover
 from quorate.client.target import TlsOptions
 from quorate.proxy.server import GrpcProxy
 from quorate.proxy.settings import ProxySettings

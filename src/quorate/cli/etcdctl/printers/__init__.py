@@ -33,8 +33,3 @@ class Printer:
 def write(data: bytes) -> None:
     sys.stdout.buffer.write(data)
     sys.stdout.flush()
-
-
-def lease_id(number: int) -> str:
-    """Return a lease's id as Go's %016x prints an int64."""
-    return f"{number:016x}" if number >= 0 else f"-{-number:015x}"

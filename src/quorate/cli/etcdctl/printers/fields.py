@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.base.gotext import encode, quote
-from quorate.cli.etcdctl.printers import ALARMS, Printer, lease_id, write
+from quorate.cli.etcdctl.printers import ALARMS, Printer, write
+from quorate.cli.shared.formats import lease_id
 
 PERMISSIONS = ("READ", "WRITE", "READWRITE")
 KEY_VALUE = "Key CreateRevision ModRevision Version Value Lease"

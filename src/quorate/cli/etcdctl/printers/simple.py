@@ -5,17 +5,13 @@ lazy from collections.abc import Callable
 lazy from typing import Any
 
 from quorate.base.gotext import encode
-from quorate.cli.etcdctl.printers import ALARMS, Printer, lease_id, write
+from quorate.cli.etcdctl.printers import ALARMS, Printer, write
+from quorate.cli.shared.formats import hexed, lease_id
 from quorate.client.ranges import prefix_end
 lazy from quorate.cli.etcdctl.printers.table import TABLES
 lazy from quorate.proto.auth_pb2 import Permission
 
 OPEN_END = b"\0"
-
-
-def hexed(data: bytes) -> bytes:
-    """Return bytes as --hex shows them."""
-    return b"".join([b"\\x%02x" % byte for byte in data])
 
 
 class SimplePrinter(Printer):

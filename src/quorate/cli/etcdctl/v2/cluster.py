@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 from quorate import errors
 from quorate.base.dns import join_host_port, lookup_name
 from quorate.base.http_proxy import grpc_proxy_for
-from quorate.cli.etcdctl.connect import PREFIX, discovered
 from quorate.cli.etcdctl.session import CallError, Session, connect_text, handshake_text
 from quorate.cli.framework.flags import GoFlagSet, incomplete_key_pair, variable_of
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.cli.framework.terminal import name_and_password
+from quorate.cli.shared.context import PREFIX, discovered
 from quorate.client import methods
 from quorate.client.method import Message, Method
 from quorate.client.policy import client_limits

@@ -6,12 +6,12 @@ from functools import partial
 from typing import Final
 
 from quorate.base.backup_status import metrics_text
-from quorate.cli.etcdctl.access import access_of
-from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdutl.context import ConsoleLog
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.quorate.shared.archive import explained, url_of
+from quorate.cli.shared.access import access_of
+from quorate.cli.shared.console_log import ConsoleLog
+from quorate.cli.shared.context import Context
 from quorate.client.errors import EtcdError
 from quorate.errors import reason_of
 from quorate.ops.backup.agent.agent import LOGIN_HINT, Agent

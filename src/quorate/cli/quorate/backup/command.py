@@ -6,14 +6,14 @@ import sys
 from dataclasses import asdict
 
 from quorate.base.fsync import sync_dir
-from quorate.cli.etcdctl.access import simple_or_json
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.backup.text import history_text, pruned_text, verdict_json, verdict_text
 from quorate.cli.quorate.shared.archive import explained, opened, url_of
 from quorate.cli.quorate.shared.hints import plural
+from quorate.cli.shared.access import simple_or_json
+from quorate.cli.shared.context import Context
 from quorate.ops.backup import retention
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, acknowledge, history_names, load_histories

@@ -20,11 +20,11 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from quorate.base.tls_errors import go_error_text
-from quorate.cli.etcdctl.access import access_to
-from quorate.cli.etcdctl.connect import tls_options
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.cli.quorate.recover import text
+from quorate.cli.shared.access import access_to
+from quorate.cli.shared.context import Context
+from quorate.cli.shared.security import tls_options
 from quorate.client import methods
 from quorate.client.errors import EtcdError, GreetingError, PermissionDeniedError
 from quorate.client.target import TlsOptions, parse_target, uses_tls

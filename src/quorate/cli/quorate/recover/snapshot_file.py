@@ -3,13 +3,12 @@
 import json
 import os
 
-from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdutl.compressed import SnapshotDisk
 from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
-from quorate.cli.quorate.shared.json_names import with_snake_case
+from quorate.cli.shared.context import Context
+from quorate.ops.backup.compressed import SnapshotDisk
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.recover.install import check_bump
 from quorate.ops.offline.recover.plan import DEFAULT_BUMP
@@ -27,7 +26,7 @@ def run_on_file(context: Context, path: str, wants_json: bool) -> None:
     disk, target = SnapshotDisk(path, 0), f"{path}.recovered"
 
     def report(result: str, shown: str, **facts: object) -> None:
-        context.print(json.dumps(with_snake_case({"result": result, **facts})) + "\n" if wants_json else shown)
+        context.print(json.dumps({"result": result, **facts}) + "\n" if wants_json else shown)
 
     if (loss := inspect_file(disk, path)) is None:
         report("not-needed", f"No damage was found in {clean(path)}, so there is nothing to recover.\n")
@@ -37,7 +36,10 @@ def run_on_file(context: Context, path: str, wants_json: bool) -> None:
     check_bump(loss, bump)
     if os.path.lexists(target):
         raise BackupError(f"{target} already exists; restore it, or move it away and run the command again")
-    shown, facts = text.file_plan(loss, target, bump), {"output": target, "bumpRevision": bump, **text.loss_facts(loss)}
+    shown, facts = (
+        text.file_plan(loss, target, bump),
+        {"output": target, "bump_revision": bump, **text.loss_facts(loss)},
+    )
     if context.on("dry-run"):
         report("planned", f"{shown}Dry run: nothing was changed.\n", **facts)
         return

@@ -199,12 +199,12 @@ def _revisions(lost: LostRevisions) -> str:
 def loss_facts(loss: Loss) -> dict[str, object]:
     """Return the JSON fields for a damaged database. Keys are in base64, as in etcd's JSON."""
     return {
-        "deletedKeys": [base64.b64encode(key).decode() for key in loss.deleted + loss.expired],
-        "lostRevisions": [
-            {"first": each.first, "last": each.last, "unconfirmedKey": base64.b64encode(each.reads_as).decode()}
+        "deleted_keys": [base64.b64encode(key).decode() for key in loss.deleted + loss.expired],
+        "lost_revisions": [
+            {"first": each.first, "last": each.last, "unconfirmed_key": base64.b64encode(each.reads_as).decode()}
             for each in loss.revisions
         ],
-        "unverifiedPages": loss.unprotected_pages,
+        "unverified_pages": loss.unprotected_pages,
     }
 
 

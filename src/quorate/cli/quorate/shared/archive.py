@@ -11,11 +11,11 @@ from typing import Final, NoReturn
 
 from quorate.base.gotext import encode
 from quorate.base.units import human_bytes
-from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.timespec import parse_time_flag
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
+from quorate.cli.shared.context import Context
+from quorate.cli.shared.timespec import parse_time_flag
 from quorate.errors import CorruptError, reason_of
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.codec import read_identities

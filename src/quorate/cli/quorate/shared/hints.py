@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from quorate.base.gotext import quote
 from quorate.base.shell import shell_word
-from quorate.cli.etcdctl.context import Context
+from quorate.cli.shared.context import Context
 lazy from quorate.ops.keys.near import NearKeys
 
 KEY_LENGTH_MAX = 200

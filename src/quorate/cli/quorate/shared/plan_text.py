@@ -4,8 +4,8 @@ import base64
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.quorate.shared.hints import plural, show_key
+from quorate.cli.shared.formats import lease_id
 from quorate.ops.backup.undo.apply import Applier
 from quorate.ops.keys.writer import CHANGED, LEASE_ENDED, NAMED_KEYS, TOO_LARGE, Keys
 

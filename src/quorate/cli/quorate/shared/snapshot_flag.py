@@ -4,10 +4,10 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.archive import ProgressLine, database_in
+from quorate.cli.shared.context import Context
 from quorate.ops.backup.undo.snapshot_file import SnapshotFile, open_snapshot_file
 from quorate.runtime.disk import OsDisk
 

@@ -8,12 +8,12 @@ import signal
 import sys
 lazy import asyncio
 
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import DIM, is_ansi_terminal, restoring
 from quorate.cli.quorate.top.screen import Screen
-lazy from quorate.cli.etcdctl.access import access_of, simple_or_json
+from quorate.cli.shared.context import Context
 lazy from quorate.cli.quorate.top.live import Live, print_lines
+lazy from quorate.cli.shared.access import access_of, simple_or_json
 
 SHORTEST_S = 0.1
 

@@ -5,6 +5,7 @@ temporary file, where its pages are verified and its last revision is looked up.
 """
 
 import hashlib
+from compression import zstd
 from contextlib import closing
 from typing import IO, Final
 
@@ -14,7 +15,6 @@ from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
 from quorate.errors import CorruptError, RpcError
-from quorate.ops.backup import codec
 from quorate.ops.backup.agent.snapshot_limit import REPAIRS
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
@@ -108,7 +108,7 @@ def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:
     size = left = plain.seek(0, 2) - DIGEST_BYTES
     digest = hashlib.sha256()
     plain.seek(0)
-    with codec.zstd().ZstdFile(packed, "w") as target:
+    with zstd.ZstdFile(packed, "w") as target:
         while left > 0 and (chunk := plain.read(min(left, CHUNK_BYTES))):
             digest.update(chunk)
             target.write(chunk)

@@ -1,6 +1,6 @@
 """Measures one client's write latency (the probe) while many other clients list all keys.
 
-    python -m tests.e2e.attacks.crowd [--members 1] [--clients 100] [--keys 300000] [--value 1000] [--minutes 0]
+    python -m bench.attacks.crowd [--members 1] [--clients 100] [--keys 300000] [--value 1000] [--minutes 0]
 
 Every client must receive the complete list. With --minutes, the clients repeat the request for that long. The output is
 the amount read, the probe's latency, the memory of the largest member, and the number of leader changes.
@@ -12,9 +12,9 @@ import time
 
 import psutil
 
+from bench.attacks.table import ALL, LEADERS, Probe, fill
 from quorate.wire import frames
 from tests.e2e.attacks.rig import KV, MB, RawConnection, call
-from tests.e2e.attacks.table import ALL, LEADERS, Probe, fill
 from tests.support.cluster import cluster
 
 WINDOW = (1 << 31) - 1

@@ -1,14 +1,14 @@
-"""Turn etcdctl's connection flags into an `Access` and asyncio clients, for `check` and Quorate's own commands."""
+"""Turn the connection flags into an `Access` and asyncio clients."""
 
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 
-from quorate.cli.etcdctl.connect import credentials, tls_options
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import BAD_CONNECTION, BAD_FEATURE, ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
+from quorate.cli.shared.context import Context
+from quorate.cli.shared.security import credentials, tls_options
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.client.policy import NO_RESPONSE
@@ -84,8 +84,8 @@ def cluster_errors(context: Context, needs: str = "", texts: Mapping[str, str] |
         text = (texts or {}).get(error.text) or error.text.removeprefix("quorate: ")
         if needs and error.code == PERMISSION_DENIED:
             text += f"; {needs}"
-        elif error.code in NO_RESPONSE and not context.matches_upstream:
-            text += f" (endpoints: {','.join(context.endpoints())})"
+        elif error.code in NO_RESPONSE:
+            text = context.no_response_text(text)
         raise ExitError(ERROR, clean(text)) from None
 
 

@@ -4,9 +4,9 @@ import re
 import sys
 from datetime import UTC, datetime, time, timedelta
 
-from quorate.cli.etcdctl.access import ask
-from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.shared.access import ask
+from quorate.cli.shared.context import Context
 from quorate.ops.keys.times import UnknownTimeError, revision_at
 
 FORMS = '"10 minutes ago", 90m, 14:05, "2026-12-21 14:05" or 2026-12-21T14:05:00Z'

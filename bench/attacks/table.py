@@ -1,13 +1,13 @@
 """Measures a client's latency while others send expensive or malformed requests, for Quorate and upstream etcd.
 
-    python -m tests.e2e.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
+    python -m bench.attacks.table [--keys 150000] [--seconds 5] [--reader-seconds 15]
         [--kind quorate --kind upstream] [ROW ...]
 
 A probe puts a small key every 5 ms through the JSON gateway, on its own connection. Meanwhile a separate process
 repeats the row's load for --seconds. The table shows the probe's latency, the member's memory growth, and whether the
 leader changed.
 
-A second table has the rows of tests/e2e/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
+A second table has the rows of bench/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
 A third, which the name `floods` selects, has the default rows of bench/floods.py: floods of writes on three members.
 """
 
@@ -27,11 +27,11 @@ import grpc
 import psutil
 
 from bench import floods
+from bench.attacks import slow_readers
 from bench.settings import tuned
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import LeaderRequest
 from quorate.wire import frames
-from tests.e2e.attacks import slow_readers
 from tests.e2e.attacks.rig import KV, MB, OPTIONS, RawConnection, call
 from tests.support import rpc
 from tests.support.oracle import KIND_NAMES, Member
@@ -85,7 +85,7 @@ class Ports(NamedTuple):
     http: int
 
 
-def nothing(ports: Ports) -> None:
+def nothing(_: Ports) -> None:
     time.sleep(1)
 
 

@@ -19,8 +19,6 @@ from quorate.base import child_bugs
 from quorate.base.fsync import sync_dir
 from quorate.base.start_error import StartError
 from quorate.base.units import human_bytes
-from quorate.cli.etcd.restore_staging import Staging, clean_up, has_files
-from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.errors import CorruptError
 from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.sidecar import MemberLog, send
@@ -31,6 +29,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, show_time
 from quorate.ops.backup.records import address_of
 from quorate.ops.backup.restore import Restored, restore_member
+from quorate.ops.backup.restore_staging import Staging, clean_up, has_files
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store
 from quorate.ops.backup.succession import certain_history, doubts, latest, manual_restore_advice
@@ -39,6 +38,7 @@ from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.file_metrics import AUTO_RESTORED
+from quorate.runtime.resolve import resolve_host
 from quorate.runtime.startup.archive import Result
 from quorate.server.boot.dirs import RESTORING
 from quorate.storage.wal import has_segments

@@ -8,14 +8,14 @@ import sys
 lazy from collections.abc import Sequence
 lazy from typing import NoReturn
 
-from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
-from quorate.cli.etcdctl.main import Etcdctl
-from quorate.cli.etcdutl.commands import ROOT as ETCDUTL
 from quorate.cli.framework.command import Command, find, word_index
 from quorate.cli.framework.guide import GuidedProgram
 from quorate.cli.framework.process import run_process
-from quorate.cli.quorate.commands import ROOT, Passthrough
-from quorate.cli.quorate.flags import FLAGS_NOTE
+from quorate.cli.main.commands import ROOT, Passthrough
+from quorate.cli.shared.flags import FLAGS_NOTE
+from quorate.cli.shared.program import ClusterProgram
+lazy from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
+lazy from quorate.cli.etcdutl.commands import ROOT as ETCDUTL
 
 # Commands that users expect from other tools, and what does their job.
 _EQUIVALENTS = {
@@ -28,8 +28,8 @@ _EQUIVALENTS = {
 }
 
 
-class Quorate(GuidedProgram, Etcdctl):
-    """Runs Quorate's own commands with etcdctl's context and error hints."""
+class Quorate(GuidedProgram, ClusterProgram):
+    """Runs Quorate's own commands."""
 
     package = "quorate.cli.quorate"
     abbreviates = False  # a new command would break scripts that abbreviate

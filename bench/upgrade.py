@@ -1,6 +1,6 @@
 """Upgrade a cluster from an earlier release and downgrade it again, one member at a time: `make upgrade-check`.
 
-    python -m tests.compat.released.upgrade OLD/bin/etcd
+    python -m bench.upgrade OLD/bin/etcd
 
 Three members run with mutual TLS, the settings of deploy/, backups and the audit log, under the load of bench.failover.
 After each direction, no acknowledged write may be lost or repeated, the members must agree, and `quorate doctor` must

@@ -16,12 +16,11 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.base.fsync import sync_dir
-from quorate.cli.etcd.backup import STAGING
 from quorate.interfaces import NullLog
 from quorate.ops.offline.files import Paths
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
-from quorate.server.boot.dirs import BACKUP_DIRECTORY, MEMBERSHIP_STATE, make_path_durable, touch_directory
+from quorate.server.boot.dirs import BACKUP_DIRECTORY, MEMBERSHIP_STATE, STAGING, make_path_durable, touch_directory
 from quorate.storage.atomic_file import replace_file
 from quorate.storage.wal import has_segments
 from quorate.storage.wal_record import parse_wal_name

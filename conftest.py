@@ -82,7 +82,7 @@ def client(member: Member, request: pytest.FixtureRequest) -> Iterator[BlockingC
 
 
 def _below_tests(path: Path) -> str:
-    return path.as_posix().removeprefix(f"{Path(__file__).parent}/")
+    return path.as_posix().removeprefix(f"{Path(__file__).parent}/tests/")
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:

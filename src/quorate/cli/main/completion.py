@@ -2,7 +2,7 @@
 
 from quorate.cli.framework.completion import SHELLS
 from quorate.cli.framework.program import Context
-from quorate.cli.quorate.commands import Passthrough
+from quorate.cli.main.commands import Passthrough
 
 
 def run(context: Context) -> None:

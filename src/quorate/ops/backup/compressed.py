@@ -11,8 +11,8 @@ import shutil
 import tempfile
 import zipfile
 import zlib
-from types import ModuleType
 from typing import IO, Final
+lazy from compression import zstd
 
 from quorate.errors import CorruptError, reason_of
 from quorate.interfaces import File
@@ -46,15 +46,6 @@ class SnapshotDisk(OsDisk):
         return super().open(path, create, read_only, mode)
 
 
-def zstd_module() -> ModuleType:
-    """Return the zstd module. Raises BackupError if Python was built without it."""
-    try:
-        from compression import zstd
-    except ImportError as error:
-        raise BackupError(f"this Python cannot read zstd ({error}); decompress the snapshot with `zstd -d`") from None
-    return zstd
-
-
 def _decompress(path: str) -> IO[bytes] | None:
     """Return a temporary file with the decompressed content, or None if the file is not compressed."""
     with open(path, "rb") as source:
@@ -64,9 +55,8 @@ def _decompress(path: str) -> IO[bytes] | None:
         if head.startswith(_GZIP):
             kind, reader, corrupt = "gzip", gzip.GzipFile(fileobj=source), (gzip.BadGzipFile, zlib.error)
         elif head.startswith(_ZSTD):
-            zstd = zstd_module()
             window = zstd.DecompressionParameter.window_log_max  # raised for `zstd --long`
-            options = {window: window.bounds()[1]}
+            options: dict[int, int] = {window: window.bounds()[1]}
             kind, reader, corrupt = "zstd", zstd.ZstdFile(source, options=options), (zstd.ZstdError,)
         elif head == _ZIP:
             kind, reader, corrupt = "zip", _open_in_zip(path, source), (zipfile.BadZipFile, zlib.error)

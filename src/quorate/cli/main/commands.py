@@ -24,7 +24,7 @@ from quorate.cli.quorate.declarations import (
     UNDO,
     VERSION,
 )
-from quorate.cli.quorate.flags import GLOBAL_FLAGS
+from quorate.cli.shared.flags import GUIDED_FLAGS
 
 
 class Passthrough(Command):
@@ -72,7 +72,7 @@ ROOT = Command(
     "Inspect and operate an etcd cluster",
     long=_ABOUT,
     example=_EXAMPLES,
-    flags=GLOBAL_FLAGS,
+    flags=GUIDED_FLAGS,
     sections={
         "Inspect a cluster:": ("doctor", "top", "clients", "slow", "du", "history", "blame", "console"),
         "Maintain and repair:": ("maintain", "member", "recover"),
@@ -100,7 +100,7 @@ ROOT = Command(
         BLAME,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
-        Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server"),
+        Passthrough("server", "Start a member (etcd)", "etcd", "etcd.command", "main.server"),
         Passthrough("ctl", "Manage keys, leases, members and users (etcdctl)", "etcdctl", "etcdctl.main"),
         Passthrough("utl", "Check and restore snapshots and data directories (etcdutl)", "etcdutl", "etcdutl.main"),
         VERSION,

@@ -1,0 +1,1 @@
+"""Tests of the benchmarks. They are here because `bench` imports `tests`, and not the other way round."""
