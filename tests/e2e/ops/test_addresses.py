@@ -29,7 +29,7 @@ from quorate.tls.validity import Validity
 from tests.e2e.ops.recording import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.support.certificates import Authority
-from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, environment, run, running
+from tests.support.oracle import QUORATE, Member, environment, run, running
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
 from tests.support.tiers import BOTH_KINDS
@@ -243,7 +243,7 @@ def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
             member.etcdctl(*args)
         args = (f"--endpoints={member.endpoint}", "--advertise-client-url=127.0.0.1:1")
         with Proxy(kind, "grpc-proxy", *args) as proxy:
-            ctl = [*QUORATE_ETCDCTL, f"--endpoints={proxy.endpoint}"]
+            ctl = [*QUORATE, f"--endpoints={proxy.endpoint}"]
             found = run(*ctl, "doctor")
             assert found.stdout == (
                 f"not checked: member list: {proxy.endpoint} is a gRPC proxy; add a member to --endpoints\n"

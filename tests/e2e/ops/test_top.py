@@ -357,7 +357,7 @@ def test_terminal_is_restored_after_a_signal_during_startup(stop: signal.Signals
         assert terminal.end() == -stop
         assert terminal.raw.endswith(RESTORE_SCREEN)
         assert termios.tcgetattr(terminal.device) == terminal.modes
-    with Terminal([*command, "--user=root", "get", "x"], environment()) as terminal:
+    with Terminal([*command, "--user=root", "ctl", "get", "x"], environment()) as terminal:
         terminal.until(lambda: "Password:" in terminal.text and termios.tcgetattr(terminal.device) != terminal.modes)
         terminal.process.send_signal(stop)
         assert terminal.end() == -stop
