@@ -54,9 +54,13 @@ def inspect(member: Member, *args: str) -> CompletedProcess[str]:
 def quorate(*args: str, env: Mapping[str, str] | None = None) -> CompletedProcess[str]:
     """Run a `quorate` command, with the extra environment variables in `env`."""
 
+    def run_process(program: Callable[[Sequence[str]], int]) -> None:
+        sys.exit(program(sys.argv[1:]))
+
     def main() -> int:
         with (
-            patch.object(quorate_main, "run_process", lambda program: sys.exit(program(args))),
+            patch.object(quorate_main, "run_process", run_process),
+            patch("quorate.cli.certs.command.run_process", run_process),
             pytest.raises(SystemExit) as exited,
         ):
             quorate_main.main()

@@ -59,7 +59,7 @@ EXTENSIONS = {
     "do(t.txn([], x, [])) with x=None",
     "do(t.txn([], [], x)) with x=None",
 }
-# As released in 0.4.0, None stands for the default of `prev_kv` and `member_id`.
+# None stands for the default of `prev_kv` and `member_id`.
 NONE_AS_DEFAULT = {
     'c.put("k", "v", None, x) with x=None',
     'c.delete("k", x) with x=None',

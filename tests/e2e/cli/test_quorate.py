@@ -158,6 +158,7 @@ def test_flag_overrides_environment_variable_except_in_ctl(url: str, run_in_proc
         ("completion", "expected one of bash, zsh, fish, powershell"),
         ("completion tcsh", "expected one of bash, zsh, fish, powershell"),
         ("certs", "give at least one NAME"),
+        ("certs --dir= m1", "--dir is empty"),
         ("certs --client-only", "give at least one NAME"),
         ("certs --client-only app", "pki has no CA"),
         ("certs --client-only app=host", "has no host names"),

@@ -23,7 +23,7 @@ pytestmark = [
 
 LAUNCHER = [sys.executable, "-I", str(Path(__file__).with_name("syscall_filter.py"))]
 FILTER = " ".join(re.findall(r"^SystemCallFilter=(.*)", (ROOT / "deploy/systemd/etcd.service").read_text(), re.M))
-OLD_FILTER = "@system-service"  # of 0.2.0, whose unit upgraders keep
+NO_MINCORE = "@system-service"  # a common filter in other units
 
 
 @pytest.mark.tier("release")
@@ -33,7 +33,7 @@ def test_disk_tests_pass_under_the_filter(tmp_path):
     assert done.returncode == 0
 
 
-@pytest.mark.parametrize(("action", "allowed", "warnings"), [("kill", FILTER, 0), ("fail", OLD_FILTER, 1)])
+@pytest.mark.parametrize(("action", "allowed", "warnings"), [("kill", FILTER, 0), ("fail", NO_MINCORE, 1)])
 def test_member_works_under_the_filter_and_warns_once_without_mincore(action, allowed, warnings):
     with closing(Member("quorate", flags=["--snapshot-count=20"])) as member:
         member.launcher = [*LAUNCHER, action, allowed]

@@ -33,6 +33,7 @@ HINTS = (
     ("not empty or could not be read", "give a new or empty directory with --data-dir"),
     ("missing hash but --skip-hash-check=false", "if the file was copied from a data directory, add --skip-hash-check"),
     ("KeyFile and CertFile must both be present", "give both --cert and --key"),
+    ("malformed comparison", "see the syntax in `etcdctl txn --help`; the input must be UTF-8, not UTF-16"),
     ("no such host", "check the host name, or use an IP address"),
 )
 
