@@ -2,9 +2,9 @@
 
 import os
 import re
+import shlex
 import stat
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,7 +14,7 @@ import pytest
 
 from quorate.testing import EmbeddedMember
 from tests.e2e.docs.samples import as_pattern
-from tests.support.oracle import ROOT, Member, environment
+from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, QUORATE_ETCDUTL, ROOT, Member, environment
 from tests.support.waiting import until
 
 INDENT = "    "
@@ -58,10 +58,10 @@ def test_python_example_prints_the_watched_value(capsys: pytest.CaptureFixture[s
 def test_tour_commands_print_their_documented_output(etcd: Member, tmp_path: Path) -> None:
     commands = tour()
     assert len(commands) > 5
-    for name in ("etcdctl", "etcdutl", "quorate"):
+    for name, command in {"etcdctl": QUORATE_ETCDCTL, "etcdutl": QUORATE_ETCDUTL, "quorate": QUORATE}.items():
         tool = tmp_path / "bin" / name
         tool.parent.mkdir(exist_ok=True)
-        tool.write_text(f'#!/bin/sh\nexec {sys.executable} -m quorate.cli.{name}.main "$@"\n')
+        tool.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
         tool.chmod(tool.stat().st_mode | stat.S_IXUSR)
     env = environment({"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "ETCDCTL_ENDPOINTS": etcd.endpoint})
     for command, output in commands:
