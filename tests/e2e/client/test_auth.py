@@ -2,11 +2,22 @@
 
 import asyncio
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 
-from quorate.client import BlockingClient, Client, DeadlineError, Lease, PermissionDeniedError, recipes
+from quorate.client import (
+    BlockingClient,
+    Client,
+    DeadlineError,
+    Lease,
+    PermissionDeniedError,
+    WatchBatch,
+    Watcher,
+    recipes,
+)
 from quorate.client.policy import clock_s
+from quorate.proto import rpc_pb2 as pb
 from tests.support.oracle import Member, running
 from tests.support.tcp_proxy import Proxy
 from tests.support.tiers import BOTH_KINDS
@@ -169,6 +180,13 @@ def test_watches_leases_and_snapshots_reauthenticate(
             await proxy.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_wanted", [False, True])
+def test_progress_notification_before_a_new_login_reaches_only_a_watcher_that_asks(is_wanted: bool) -> None:
+    watcher = Watcher(Mock(), pb.WatchCreateRequest(key=b"k", progress_notify=is_wanted))
+    batch = watcher._take(pb.WatchResponse(header={"revision": 7}))
+    assert (batch, watcher._next_revision) == (WatchBatch(7, []) if is_wanted else None, 8)
 
 
 def test_watches_survive_member_restart_that_invalidates_tokens(auth_member: Member) -> None:
