@@ -8,6 +8,7 @@ import json
 import shlex
 import signal
 import subprocess
+from contextlib import closing
 from typing import Any
 from unittest.mock import Mock
 
@@ -71,6 +72,23 @@ def test_dead_member_is_replaced_despite_mistyped_url_and_interruption(kind: str
         assert not any(is_learner for _, is_learner in after.values())
         assert "Nothing was changed" in quorate(contact, *REPLACE, dead.name).stderr
         assert listed(contact) == after
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_dead_member_is_replaced_under_another_name_and_address(kind: str) -> None:
+    with cluster([kind] * 3) as made, closing(Member(kind, name="m4")) as new:
+        dead, contact = made.followers()
+        dead.kill()
+        words = (*REPLACE, dead.name, "--name=m4", f"--peer-urls={new.peer_url}")
+        begun = quorate(contact, *words, "--no-wait")
+        start_with(new, begun.stdout)
+        assert (
+            "Promoted m4. The cluster has 3 voters."
+            in run(QUORATE, *shlex.split(begun.stderr.splitlines()[-1])[1:], "--yes").stderr
+        )
+        after = listed(contact)
+        assert (dead.peer_url in after, after[new.peer_url][1]) == (False, False)
+        assert "Nothing was changed" in quorate(contact, *words).stderr
 
 
 class InterruptError(Exception):

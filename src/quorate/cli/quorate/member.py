@@ -58,7 +58,7 @@ def _add_or_replace(context: Context, verb: str) -> None:
     if plan.is_done and plan.present:
         role = "voter" if plan.present.is_voter else "learner"
         output.step("unchanged", plan.present, f"{plan.name} is a healthy {role}. Nothing was changed.")
-        if not request.only_adds:
+        if not request.only_adds and not request.name:
             _say(_by_id(context, request, plan.present))
         return
     output.plan(view, _steps(view, plan, request), plan.warnings, name=plan.name, peer_urls=plan.urls)
@@ -67,7 +67,7 @@ def _add_or_replace(context: Context, verb: str) -> None:
     # The user's endpoint may be the member that is about to be removed.
     staying = [each.endpoint for each in view.voters() if each.healthy and each is not plan.remove]
     endpoints = [] if set(staying) & set(access.endpoints) else staying
-    resume = _command(context, verb, plan.name, plan.urls, endpoints)
+    resume = _command(context, verb, request.target if request.name else plan.name, plan.urls, endpoints)
     _say(f"If this command is interrupted, continue with:\n  {resume}\n")
 
     async def change(session: Session) -> None:
@@ -139,11 +139,16 @@ def _request_of(context: Context, verb: str) -> Request:
     for url in urls:
         if not url.is_unix and not 0 < int(url.host_port()[1] or 0) < 65536:
             raise bad_args(f"invalid --peer-urls: the port of {clean(url.text)} must be between 1 and 65535")
-    return Request(target, tuple([url.text for url in urls]), context.on("learner"), only_adds=verb == "add")
+    name = context.text("name") if verb == "replace" else ""
+    if "name" in context.changed and not name:
+        raise bad_args("--name is empty")
+    peer_urls = tuple([url.text for url in urls])
+    return Request(target, peer_urls, context.on("learner"), verb == "add", "" if name == target else name)
 
 
 def _command(context: Context, verb: str, target: str, urls: tuple[str, ...], endpoints: list[str]) -> str:
-    flags: list[tuple[str, str | None]] = [("peer-urls", ",".join(urls))] if urls else []
+    flags: list[tuple[str, str | None]] = [("name", context.text("name"))] if "name" in context.changed else []
+    flags += [("peer-urls", ",".join(urls))] if urls else []
     flags += [("learner", None)] if context.on("learner") else []
     return command_line(context, ["member", verb, target], flags, endpoints)
 

@@ -12,13 +12,15 @@
 A finished replacement looks like any running voter. Such a member is therefore removed only if the user gives its ID,
 which its successor does not have. A learner has no name until it has started, and is recognized by its peer URLs.
 
+With `--name`, the member to remove is the old one, and once it is gone the table applies to the new name.
+
 `add` follows the same table, but never removes a member. It keeps an unstarted learner with other URLs, which may be
 another new member, and refuses the other rows that remove.
 """
 
 import re
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from quorate.base.promotion_mark import wants_promotion
 from quorate.ops.repair.view import Node, RepairError, View, labels, reasons
@@ -35,6 +37,7 @@ class Request:
     urls: tuple[str, ...] = ()
     stays_learner: bool = False
     only_adds: bool = False
+    name: str = ""  # of the successor, if it differs from `target`
 
 
 @dataclass
@@ -74,7 +77,8 @@ def find_target(view: View, request: Request) -> Node | None:
     if len(found) > 1:
         ids = ", ".join([f"{each.id:x} at {','.join(each.urls)}" for each in found])
         raise RepairError(f"several members are named {request.target}; give one of their IDs instead: {ids}")
-    found = found or [each for each in view.nodes if not each.member.name and each.urls == request.urls]
+    if not found and not request.name:
+        found = [each for each in view.nodes if not each.member.name and each.urls == request.urls]
     return found[0] if found else None
 
 
@@ -82,7 +86,11 @@ def make_plan(view: View, request: Request) -> Plan:
     """Return the remaining steps. Raises RepairError if the request is invalid or a step could lose quorum."""
     view.refuse_if_corrupt()
     node = find_target(view, request)
-    if node is None:
+    if request.name:
+        if node is None:
+            return _plan_successor(view, request)
+        plan = _plan_renaming(view, request, node)
+    elif node is None:
         plan = _plan_addition(view, request)
     else:
         plan = _plan_continuation(request, node) if request.only_adds else _plan_replacement(request, node)
@@ -95,6 +103,44 @@ def make_plan(view: View, request: Request) -> Plan:
     if plan.present is None:
         _check_addition(view, plan)
     return plan
+
+
+def _plan_renaming(view: View, request: Request, node: Node) -> Plan:
+    """Plan to replace a member by one with another name."""
+    if request.target == node.member.name and node.is_voter and node.is_running:
+        raise RunningError(node, "")
+    if any(each.member.name == request.name and each is not node for each in view.nodes):
+        raise RepairError(
+            f"{request.name} is already a member. If it is the successor, run `quorate member remove {node.id:x}`"
+        )
+    return Plan(request.name, request.urls or node.urls, remove=node, warnings=_promotion_warnings(request, node))
+
+
+def _plan_successor(view: View, request: Request) -> Plan:
+    """Plan the steps after the old member's removal. Its name may also be mistyped, so no named member is removed."""
+    missing = f"{request.target} is not a member; the members are {labels(view.nodes)}"
+    successor = replace(request, target=request.name, name="")
+    node = find_target(view, successor)
+    if node is None and (not request.urls or not all(each.healthy for each in view.voters())):
+        raise RepairError(
+            f"{missing}. If it has already been removed, continue with `quorate member add {request.name} "
+            f"--peer-urls={','.join(request.urls) or 'URL'}`"
+        )
+    if node is not None and node.member.name and request.urls not in ((), node.urls):
+        raise RepairError(f"{missing}. {request.name} has the peer URL {','.join(node.urls)}")
+    plan = make_plan(view, successor)
+    if plan.remove is not None and plan.remove.member.name:
+        raise RepairError(f"{missing}. To replace {request.name}, give that name as the argument")
+    if node is None:
+        plan.warnings.insert(0, f"{request.target} is not a member, and is assumed to have been removed.")
+    return plan
+
+
+def _promotion_warnings(request: Request, node: Node) -> list[str]:
+    if node.is_voter or not node.member.name or request.stays_learner:
+        return []
+    effect = f"{request.name} will" if request.name else "will"
+    return [f"{node.member.name} is a learner now, and {effect} become a voter. To prevent that, add --learner."]
 
 
 def _plan_continuation(request: Request, node: Node) -> Plan:
@@ -133,8 +179,7 @@ def _plan_replacement(request: Request, node: Node) -> Plan:
             plan.present, plan.is_done = node, request.stays_learner and node.healthy
     else:
         plan.remove = node
-    if not node.is_voter and node.member.name and not request.stays_learner:
-        plan.warnings.append(f"{plan.name} is a learner now, and will become a voter. To prevent that, add --learner.")
+    plan.warnings += _promotion_warnings(request, node)
     return plan
 
 
@@ -163,6 +208,12 @@ def _plan_addition(view: View, request: Request) -> Plan:
     count = len(view.voters())
     growth = "" if request.stays_learner else f", and the number of voters grows from {count} to {count + 1}"
     plan.warnings.append(f"No member is named {name} (the members are {members}). It will be added{growth}.")
+    plan.warnings += [
+        f"To replace {each.label} by {name} instead, run `quorate member replace {each.label} --name={name} "
+        f"--peer-urls={','.join(request.urls)}`."
+        for each in view.voters()
+        if not each.is_running
+    ]
     if plan.remove is not None:
         plan.warnings.append(
             f"The learner at {','.join(plan.remove.urls)} has never started, and is assumed to be {name} with a "
