@@ -17,6 +17,7 @@ from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import DAY, MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
+from tests.sim.archive.split_steps import start_twin
 
 TAKEOVER = 20 * SECOND
 
@@ -117,6 +118,64 @@ def test_one_of_two_followers_that_took_over_together_stands_by(world):
     world.until(lambda: world.uploaders() == [lower], 8 * SECOND)
     expect_only_uploader(world, lower)
     assert "standing by" not in lower.log
+
+
+# Separate agents
+
+
+def start_separate(world, count):
+    """Start separate agents, and return them, with the one that goes on uploading first."""
+    agents = [world.start(supervised=False) for _ in range(count)]
+    world.wait(TAKEOVER)
+    (active,) = world.uploaders()
+    return [active, *[each for each in agents if each is not active]]
+
+
+@pytest.mark.tier("ci")
+def test_one_of_three_separate_agents_uploads_and_the_others_report_its_progress(world):
+    active, *others = start_separate(world, 3)
+    world.elect(0)
+    world.elect(1)
+    expect_only_uploader(world, active)
+    world.until(lambda: all(each.agent.status().revision == world.cluster.revision for each in others), 6 * SECOND)
+
+
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("fault", ["stop", "crash", "pause", "hanging store"])
+def test_separate_agent_takes_over_without_a_gap(world, fault):
+    active, *others = start_separate(world, 3)
+    first = world.cluster.revision
+    if fault in ("stop", "crash"):
+        world.stop(active, crash=fault == "crash")
+    active.is_paused, active.machine.store.hangs = fault == "pause", fault == "hanging store"
+    world.archive_write(7 * SECOND if fault == "stop" else 15 * SECOND)
+    world.wait(TAKEOVER)
+    assert sum(each in world.uploaders() for each in others) == 1
+    active.is_paused = active.machine.store.hangs = False
+    world.wait(2 * TAKEOVER)
+    expect_only_uploader(world, world.process)
+    assert world.ledger.restorable(world.store) >= set(range(first, world.cluster.revision + 1))
+
+
+@pytest.mark.tier("ci")
+def test_restarted_separate_agent_does_not_displace_the_active_one(world):
+    (active,) = start_separate(world, 1)
+    for _ in range(5):
+        restarted = world.start(supervised=False)
+        world.wait(TAKEOVER)
+        assert world.uploaders() == [active]
+        world.stop(restarted, crash=True)
+    assert "standing by" not in active.log
+
+
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("ahead", ["copy", "original"])
+def test_separate_agent_does_not_stand_by_for_the_agent_of_a_copy(world, ahead):
+    (original,) = start_separate(world, 1)
+    twin = start_twin(world)  # it is a leader's, so it never stands by
+    world.until(lambda: "standing by" in original.log)
+    (twin if ahead == "copy" else world).cluster.write(world.rng, world.now_us)
+    world.until(lambda: original.refusal or original.agent.status().shared, 30 * SECOND)
 
 
 # Pauses

@@ -113,18 +113,30 @@ class Standby:
                     await self._wait_for_leader_change(CALM_POLL_S)
                     continue
                 try:
-                    since_us = writer.now().steady_us - OVERLAP_US
-                    heads = await self._host.in_thread(read_heads_after, self._store, writer.history, since_us, own)
+                    others = await self._other_heads(writer)
                 except ArchiveError:
                     continue  # the uploads report it
-                others = {head.writer: head for head in heads}
                 for head in others.values():
                     changes[head.writer] += seen.get(head.writer, head) != head and head.snapshot != ""
-                    if changes[head.writer] >= (1 if head.writer < own else CHANGES_TO_YIELD):
-                        self.history, self.tip, self._tried = writer.history, head, own
-                        self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
+                    if changes[head.writer] >= changes_to_yield(own, head):
+                        self._stand_by(writer, head)
                         return
                 seen = others
+
+    async def _other_heads(self, writer: Writer) -> dict[str, Head]:
+        """Return the recent heads of the other writers, by their IDs."""
+        since_us, own = writer.now().steady_us - OVERLAP_US, writer.head.writer
+        heads = await self._host.in_thread(read_heads_after, self._store, writer.history, since_us, own)
+        return {head.writer: head for head in heads}
+
+    def _stand_by(self, writer: Writer, other: Head) -> None:
+        self.history, self.tip, self._tried = writer.history, other, writer.head.writer
+        self._log.info(CALLER, "another agent is uploading; standing by", agent=other.agent)
+
+
+def changes_to_yield(own: str, other: Head) -> int:
+    """Return how often another writer's head must change before the writer with the ID `own` stands by."""
+    return 1 if other.writer < own else CHANGES_TO_YIELD
 
 
 async def _address(client: Client) -> str:
