@@ -171,8 +171,9 @@ def test_restarted_separate_agent_does_not_displace_the_active_one(world):
 @pytest.mark.tier("ci")
 @pytest.mark.parametrize("ahead", ["copy", "original"])
 def test_separate_agent_does_not_stand_by_for_the_agent_of_a_copy(world, ahead):
-    (original,) = start_separate(world, 1)
-    twin = start_twin(world)  # it is a leader's, so it never stands by
+    start_separate(world, 1)
+    twin = start_twin(world, supervised=False)  # the copy's agent is a leader's, so it never stands by
+    original = world.process
     world.until(lambda: "standing by" in original.log)
     (twin if ahead == "copy" else world).cluster.write(world.rng, world.now_us)
     world.until(lambda: original.refusal or original.agent.status().shared, 30 * SECOND)

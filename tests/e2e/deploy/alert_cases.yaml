@@ -498,6 +498,18 @@ etcdBackupNoActiveAgent:
     backups are off:
       series: {up: 1}
 
+etcdBackupSeveralActiveAgents:
+  fires:
+    a machine has not mounted the archive:
+      series: {quorate_backup_active: 1, 'quorate_backup_active{instance="m2"}': 1}
+      labels: {}
+      description: 2 backup agents of etcd/ns/app-etcd are uploading.
+  silent:
+    a restarted agent stands by:
+      series: {quorate_backup_active: 1, 'quorate_backup_active{instance="m2"}': 0x20 1x2 0x8}
+    the agent of another cluster is uploading:
+      series: {quorate_backup_active: 1, 'quorate_backup_active{job="other-etcd"}': 1}
+
 etcdBackupVerificationFailed:
   fires:
     a test restore fails:

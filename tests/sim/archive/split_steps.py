@@ -7,12 +7,12 @@ from tests.sim.archive.ledger import DAY, MINUTE, SECOND
 from tests.sim.archive.store_steps import expect_no_mixture, restored_records
 
 
-def start_twin(world):
-    """Stop the agent, copy the disks, and start both clusters. Return the copy's agent."""
+def start_twin(world, **flags):
+    """Stop the agent, copy the disks, and start both clusters. Return the copy's agent. `flags` are the original's."""
     world.stop(world.process)
     twin = world.cluster.copy()
     twin.is_twin, world.cluster.term = True, twin.term
-    world.start()
+    world.start(**flags)
     world.wait(10 * SECOND)
     return world.start(twin)
 

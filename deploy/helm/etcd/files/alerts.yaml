@@ -344,9 +344,9 @@ groups:
             `quorate doctor --explain member-certificate`. For `client-ca` or `peer-ca`, see
             `quorate doctor --explain authority-certificate`.
   # Continuous backup. These rules match any job with the quorate_backup_* metrics: members with --backup-url, or
-  # `quorate backup run --listen-metrics`. Give that agent its own job, with "quorate-backup" and without "etcd" in its
-  # name, so that the rules above do not count it as a member. Every member reports the archive's state, and an agent
-  # that has died keeps its last values, so the newest report of a job counts.
+  # `quorate backup run --listen-metrics`. Give the separate agents of an archive one job, with "quorate-backup" and
+  # without "etcd" in its name, so that the rules above do not count them as members. Agents on standby report the
+  # archive's state too, and a member keeps the last values of a dead agent, so the newest report of a job counts.
   - name: etcd-backup
     rules:
       - alert: etcdBackupUploadStale
@@ -396,8 +396,18 @@ groups:
           summary: None of the cluster's backup agents is uploading.
           description: "All backup agents of {{ $labels.job }} are on standby, or cannot start."
           runbook: >-
-            New writes are not backed up. Read the log of the leader's agent: it may refuse an archive to which a copy
-            of the cluster has written. See `quorate doctor --explain continuous-backup`.
+            New writes are not backed up. Read the agents' logs, first the leader's: they may refuse an archive to which
+            a copy of the cluster has written. See `quorate doctor --explain continuous-backup`.
+      - alert: etcdBackupSeveralActiveAgents
+        expr: sum by (job) (quorate_backup_active) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Several backup agents are uploading, so they probably do not share one archive.
+          description: "{{ $value }} backup agents of {{ $labels.job }} are uploading."
+          runbook: >-
+            Check that all agents have the same URL, and that a directory's file system is mounted on every machine.
+            If the archives are meant to differ, give each its own job. See `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupVerificationFailed
         expr: |
           max by (job) (quorate_backup_verification_failed and time() - quorate_backup_last_upload_timestamp_seconds < 300) == 1

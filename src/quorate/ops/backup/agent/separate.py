@@ -27,7 +27,7 @@ from quorate.ops.backup.records import Head, RaftMark
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
 
-SENIORITY: Final = 6  # so many more changes pass before a writer that was alone yields; a new one needs a new snapshot
+SENIORITY: Final = 6  # a writer that has been alone waits for this many more changes, so that a newcomer yields first
 
 
 class SeparateStandby(Standby):
@@ -85,8 +85,9 @@ class SeparateStandby(Standby):
                     self._is_relieved = True
                     self._stand_by(writer, head)
                     return
+            if others == seen:
+                seniority = SENIORITY
             if not others:
-                seniority, changes = SENIORITY, Counter()
                 await asyncio.sleep(ALONE_S)
             seen = others
 
