@@ -150,8 +150,9 @@ def test_unit_file_passes_systemd_analyze_verify(site: Site) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
-def test_unit_has_an_exposure_of_at_most_3() -> None:
-    unit = DEPLOY / "systemd" / "etcd.service"
+@pytest.mark.parametrize("name", ["etcd", "quorate-backup"])
+def test_unit_has_an_exposure_of_at_most_3(name: str) -> None:
+    unit = DEPLOY / "systemd" / f"{name}.service"
     subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=30", unit], check=True)
 
 
