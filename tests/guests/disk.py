@@ -47,6 +47,14 @@ def add_deployment(home: Path, programs: Path) -> None:
         (home / f"step-{number}.sh").write_text(script)
 
 
+def add_backup_service(home: Path) -> None:
+    """Save the steps of docs/operate/backup-service.md that install the unit and write a snapshot file as scripts."""
+    page = "operate/backup-service.md"
+    scripts = [*commands("Prepare", page), *commands("Install with systemd", page), commands("Test a restore", page)[0]]
+    for name, script in zip(("key", "install", "start", "restore"), scripts, strict=True):
+        (home / f"backup-{name}.sh").write_text(script)
+
+
 def build(guest: str, cache: Path, programs: Path, folder: Path) -> Path:
     """Return a new disk in `folder`. `programs` holds the commands of the compiled build."""
     root, disk = folder / "root", folder / "disk"
@@ -59,6 +67,7 @@ def build(guest: str, cache: Path, programs: Path, folder: Path) -> Path:
             sys.exit(f"The guest amd64 needs a build for Python 3.15 on x86-64, but .venv has {found}.")
         install(root, programs, programs.parent / LIBRARY / "site-packages/quorate", "x86_64")
         add_deployment(root / "root", programs)
+        add_backup_service(root / "root")
         shutil.move(root / "root/check.service", root / "etc/systemd/system")
     else:
         install(root, programs, ROOT / "src/quorate", "aarch64")
