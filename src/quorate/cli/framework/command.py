@@ -22,7 +22,7 @@ class Command:
     - `footer` ends the command's help.
     """
 
-    inherits_flags = True  # if False, completion does not offer the flags of the parent commands
+    inherits_flags = True  # if False, the flags of the parent commands are not valid here
 
     # Long: this is a declaration, so it has many parameters. Most commands give four of them.
     def __init__(
@@ -85,8 +85,8 @@ COMPLETION = Command(
 
 
 def flags_of(path: Sequence[Command]) -> list[Flag]:
-    """Return the flags that a command accepts: its own, its parents' and --help."""
-    return [flag for command in path for flag in command.flags] + [
+    """Return the flags that a command accepts: its own, those that it inherits, and --help."""
+    return [flag for command in (path if path[-1].inherits_flags else path[-1:]) for flag in command.flags] + [
         switch("help", f"help for {path[-1].name}", short="h")
     ]
 

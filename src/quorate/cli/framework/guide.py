@@ -37,7 +37,7 @@ class GuidedProgram(Program):
         path, rest = find(self.root, words, self.abbreviates)
         if path[-1].name == "help" and not {"-h", "--help"} & set(rest):
             path, rest = find(self.root, rest, self.abbreviates)
-        if path[-1].commands and (at := word_index(rest, path)) is not None:
+        if path[-1].commands and not path[-1].run and (at := word_index(rest, path)) is not None:
             similar = "".join([f"\t{name}\n" for name in self.suggestions(path, rest[at])])
             text = f"unknown command {quote(rest[at])} for {quote(_full_name(path))}"
             return self.usage_error(f"{text}\n\nDid you mean this?\n{similar}" if similar else text, path)
@@ -64,18 +64,16 @@ class GuidedProgram(Program):
 
     def usage_text(self, path: Sequence[Command]) -> str:
         command, name = path[-1], _full_name(path)
-        arguments = (
-            " COMMAND"
-            if command.commands
-            else command.use[len(command.use.partition(" ")[0]) :].replace(" [options]", "")
-        )
-        parts = [f"Usage:\n  {name}{arguments}{'' if command.plain else ' [flags]'}\n"]
+        own = command.use[len(command.use.partition(" ")[0]) :].replace(" [options]", "")
+        forms = ([own] if command.run or not command.commands else []) + ([" COMMAND"] if command.commands else [])
+        parts = ["Usage:\n" + "".join([f"  {name}{form}{'' if command.plain else ' [flags]'}\n" for form in forms])]
         if command.commands:
             parts += _command_sections(command)
         if command.example:
             parts.append("Examples:\n" + "".join([f"  {line}".rstrip() + "\n" for line in command.example.split("\n")]))
-        has_global_flags = bool(path[0].commands)
-        parts.append(_flag_section("Flags", [flag for each in path[has_global_flags:] for flag in each.flags]))
+        has_global_flags = bool(path[0].commands) and not path[0].run
+        owners = path[has_global_flags:] if command.inherits_flags else [command]
+        parts.append(_flag_section("Flags", [flag for each in owners for flag in each.flags]))
         if has_global_flags and not command.plain:
             parts += [_flag_section("Global flags", path[0].flags), _paragraphs(self.flags_note)]
         if command.commands:
