@@ -30,6 +30,9 @@ CASES = {
     "quorate server --data-": ["--data-dir"],
     "quorate server gateway start --listen-a": ["--listen-addr"],
     "quorate certs --layout k": ["kubeadm"],
+    "quorate certs r": ["renew", "rotate-ca"],
+    "quorate certs rotate-ca f": ["finish"],
+    "quorate certs renew --k": ["--key-type"],
     "quorate benchmark put --passw": ["--password"],
 }
 # For each shell: its executable, how it loads the script, and how it prints the candidates for LINE on one line.

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorate.cli.certs.command import make
+from quorate.cli.certs.issue import make
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3lock_pb2 import LockRequest
 from tests.compat.http.promql import selectors

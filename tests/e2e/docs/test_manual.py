@@ -158,6 +158,15 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     assert_sample(lab.run(renew), "Renew certificates", "operate/certificates.md")
     assert lab.run(expiry) != before
 
+    assert_sample(
+        lab.run(*commands("List certificates", "operate/certificates.md")),
+        "List certificates",
+        "operate/certificates.md",
+    )
+    for step in commands("Replace a CA", "operate/certificates.md"):
+        lab.run(step)
+        assert lab.run(READ) == "yes\n"
+
     revoke, install, check = commands("Revoke a certificate", "operate/certificates.md")
     lab.run(check)
     lab.run(revoke)

@@ -14,7 +14,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from quorate.cli.certs.command import make
+from quorate.cli.certs.issue import make
 from tests.compat.etcdctl.output import as_printed_by_3_5
 from tests.support.certs import parse
 from tests.support.internal_errors import check_output

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.certs.command import make
+from quorate.cli.certs.issue import make
 from tests.e2e.operators.site import Site
 from tests.support.certs import parse
 

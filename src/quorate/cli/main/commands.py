@@ -98,7 +98,9 @@ ROOT = Command(
         EXPORT,
         IMPORT,
         BLAME,
-        Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
+        Passthrough(
+            "certs", "Create, list and renew TLS certificates, and rotate CAs", "quorate certs", "certs.command"
+        ),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
         Passthrough("server", "Start a member (etcd)", "etcd", "etcd.command", "main.server"),
         Passthrough("ctl", "Manage keys, leases, members and users (etcdctl)", "etcdctl", "etcdctl.main"),

@@ -19,14 +19,12 @@ RUNBOOKS = {
         """,
         confirm="""
             - On the member's machine, print the expiry dates.
-              $ openssl x509 -noout -subject -enddate -in /etc/etcd/ssl/server.pem
-              $ openssl x509 -noout -subject -enddate -in /etc/etcd/ssl/peer.pem
+              $ quorate certs list --dir=/etc/etcd/ssl
         """,
         fix="""
-            - Issue new certificates from the same CA. If you use `quorate certs`, run it in the directory that contains
-              `pki/ca`. Anywhere else it creates new CAs, which the members do not trust. With kubeadm, use
-              `kubeadm certs renew` instead.
-              $ quorate certs etcd1 etcd2 etcd3
+            - Renew the certificates where the CA's key is. With kubeadm, use `--dir=/etc/kubernetes/pki` on each node,
+              restart the API server, and skip the next step.
+              $ quorate certs renew --dir=pki
             - Copy each member's directory from `pki` to its machine, and install the files there. Members load them
               without a restart.
               $ install -g etcd -m 640 $HOSTNAME/* /etc/etcd/ssl/
@@ -41,9 +39,8 @@ RUNBOOKS = {
               $ openssl x509 -noout -subject -enddate -in "$ETCDCTL_CERT"
         """,
         fix="""
-            - Issue a new certificate from the same CA. Keep its common name (CN), which can serve as the user name. If
-              you use `quorate certs`, run it in the directory that contains `pki/ca`.
-              $ quorate certs etcd1 etcd2 etcd3
+            - Renew the certificate where the CA's key is. It keeps its common name (CN), which can be the user name.
+              $ quorate certs renew --dir=pki
             - Install the new certificate and key on each client. Restart clients that do not reload them.
         """,
     ),
@@ -56,22 +53,24 @@ RUNBOOKS = {
         """,
         impact="When the CA expires, every certificate that it signed becomes invalid at once.",
         confirm="""
-            - Print the expiry date of each CA in the file. For a member's CA, use the file on that member instead.
-              $ openssl crl2pkcs7 -nocrl -certfile "$ETCDCTL_CACERT" | openssl pkcs7 -print_certs -text -noout \\
-                  | grep -E 'Subject:|Not After'
+            - Print the expiry date of each CA. For a member's CA, use the directory on that member instead.
+              $ quorate certs list --dir="$(dirname "$ETCDCTL_CACERT")"
         """,
         fix="""
-            - Create a new CA, and append it to the trusted CA files of all members and clients. For a peer CA, the
-              file is `peer-ca.pem`, and clients need no change.
-              $ cat new-ca.pem >> /etc/etcd/ssl/ca.pem
+            - Where the CA's key is, create new CAs. Install the CA files, which now hold the old and the new CA, on all
+              members and clients. With kubeadm, run each step on all nodes with `--dir=/etc/kubernetes/pki`, and copy
+              `etcd/ca.crt.rotation` from the first node to the others before you run this step there.
+              $ quorate certs rotate-ca start --dir=pki
             - If the old CA is valid for at least another hour, make the members load the file now. Quorate reloads it
               automatically. Restart upstream etcd members one at a time. If the old CA has expired or is about to, do
               not restart any member yet, because it could not rejoin with its old certificate.
-            - Install certificates signed by the new CA on all members and clients.
+            - Renew all certificates with the new CAs, and install them on all members and clients.
+              $ quorate certs rotate-ca reissue --dir=pki
             - If you skipped the restart in step 2, restart the members one at a time now. The first ones may not rejoin
               until a majority has restarted.
               $ systemctl restart --no-block etcd
-            - Remove the old CA from the trusted CA files.
+            - Remove the old CAs. Install the CA files again, and restart upstream etcd members one at a time.
+              $ quorate certs rotate-ca finish --dir=pki
         """,
     ),
     "open-to-all": runbook(
