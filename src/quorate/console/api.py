@@ -183,7 +183,7 @@ async def value(request: Request) -> Response:
     pair = response.kvs[0]
     read = await to_thread(shown, pair, "reveal" in params, "whole" in params)
     payload = {**metadata(pair), **read, **state}
-    if pair.lease and sure and not at:  # only the leader knows its TTL
+    if pair.lease and sure and not (at or request.app.state.backup):  # only the leader knows its TTL
         with suppress(PermissionDeniedError):  # the lease may have keys that the user cannot read
             lease = await client.lease_time_to_live(pair.lease, keys=True)
             payload["ttl"], payload["lease_keys"] = lease.TTL, len(lease.keys)

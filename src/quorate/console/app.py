@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from dataclasses import asdict, dataclass
 from http import HTTPStatus
 from pathlib import Path
 
@@ -28,10 +29,21 @@ READ_ONLY = "this console is read-only; to make changes, start one with `quorate
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
+@dataclass(frozen=True)
+class Backup:
+    """What the pages say about the backup that they show."""
+
+    name: str
+    revision: int
+    time: float  # when an agent saw that revision, or 0 for a file
+    warnings: list[str]
+
+
 async def session(request: Request) -> Response:
     """Return the session's user and endpoints, and whether writes are allowed."""
     state, own = request.app.state, request.state.session
     payload = {"write": state.write, "command": state.command, "endpoints": list(own.access.given_endpoints())}
+    payload["backup"] = state.backup and asdict(state.backup)
     user = await users.name(own.client, own.access)
     return JSONResponse({**payload, "user": user, "signed_in": state.sessions.has_signed_in(own)})
 
@@ -87,6 +99,7 @@ READS: dict[str, Endpoint] = {
     "doomed": api.delete_preview,
     "deletions": api.deletions,
 }
+BACKUP_READS = ("session", "level", "search", "value", "download", "count", "history", "space")
 WRITES: dict[str, Endpoint] = {
     "preview": api.preview,
     "save": api.save,
@@ -105,12 +118,14 @@ def make_app(
     write: bool,
     command: str,
     backup_url: str = "",
+    backup: Backup | None = None,
 ) -> Starlette:
     """Create the application.
 
-    `write` allows changes to the cluster. `command` is the prefix of the commands that users copy. A connection is
+    `write` allows changes to the cluster. `command` is the prefix of the commands that users copy, or with `backup`
+    their flags. A connection is
     removed from `unauthenticated` when it makes an authenticated request. `backup_url` is the archive that the
-    Backups page shows; no request can name another.
+    Backups page shows; no request can name another. With `backup`, only the routes of the Keys and Space pages exist.
     """
 
     @asynccontextmanager
@@ -122,10 +137,13 @@ def make_app(
         await sessions.close()
 
     posted = {"sign-in": sign_in, **{path: endpoint if write else _refuse for path, endpoint in WRITES.items()}}
+    reads = READS
+    if backup:
+        reads, posted = {path: READS[path] for path in BACKUP_READS}, {}
     app = Starlette(
         routes=[
             Route("/", index),
-            *[Route(f"/api/{path}", _require_session(endpoint), methods=["GET"]) for path, endpoint in READS.items()],
+            *[Route(f"/api/{path}", _require_session(endpoint), methods=["GET"]) for path, endpoint in reads.items()],
             *[Route(f"/api/{path}", _require_session(endpoint), methods=["POST"]) for path, endpoint in posted.items()],
             Mount("/", StaticFiles(directory=STATIC)),
         ],
@@ -141,7 +159,7 @@ def make_app(
         lifespan=lifespan,
     )
     app.state.sessions, app.state.unauthenticated = sessions, unauthenticated
-    app.state.write, app.state.command = write, command
+    app.state.write, app.state.command, app.state.backup = write, command, backup
     app.state.backups = Backups(backup_url)
     return app
 

@@ -174,6 +174,8 @@ async def from_quorum[T](client: Client, read: Callable[[], Coroutine[Any, Any, 
     serializable, so even a member that has long been partitioned serves them.
     """
     channel = client.channel
+    if not channel.targets:  # a backup
+        return await read(), True
     reads: list[Task[T]] = []
     try:
         for _ in channel.targets:

@@ -6,6 +6,7 @@ connections to the list of clients.
 
 import asyncio
 from collections.abc import Collection
+from dataclasses import fields
 
 from quorate.client import Client
 from quorate.ops.probe.access import Access
@@ -23,7 +24,7 @@ class Pool(Access):
 
     def __init__(self, access: Access, earlier: Pool | None = None) -> None:
         """Share the clients of an `earlier` pool, which must have the same credentials."""
-        super().__init__(**vars(access))
+        super().__init__(**{each.name: getattr(access, each.name) for each in fields(Access)})
         self._access = access
         self._clients: dict[tuple[str, ...], Client] = earlier._clients if earlier else {}
 

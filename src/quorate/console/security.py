@@ -103,9 +103,10 @@ class Sessions:
         client = access.client()
         return Session(access, client, Health(access, client, self._fallback, lasting=lasting))
 
-    def start(self) -> None:
-        """Start monitoring the cluster, and issue the first token."""
-        self._own.health.start()
+    def start(self, monitors: bool = True) -> None:
+        """Start monitoring the cluster, if there is one, and issue the first token."""
+        if monitors:
+            self._own.health.start()
         self._issue_token()
 
     def _issue_token(self) -> None:

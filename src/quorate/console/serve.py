@@ -13,7 +13,7 @@ from typing import Any
 import uvicorn
 
 from quorate.base.addresses import bind_tcp
-from quorate.console.app import make_app
+from quorate.console.app import Backup, make_app
 from quorate.console.security import Sessions, Unauthenticated
 from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
@@ -64,6 +64,9 @@ class Site:
     key_file: str = ""
     backup_url: str = ""
     """The archive that the Backups page shows."""
+
+    backup: Backup | None = None
+    """The backup that the console shows instead of a cluster."""
 
     tls_policy: TlsPolicy | None = None
     """The TLS versions and cipher suites for HTTPS. The default is that of the `ssl` module."""
@@ -130,7 +133,15 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
     async def run() -> None:
         sessions = Sessions(access, announce_token)
         config = uvicorn.Config(
-            make_app(sessions, site.listener.unauthenticated, site.host, site.write, site.command, site.backup_url),
+            make_app(
+                sessions,
+                site.listener.unauthenticated,
+                site.host,
+                site.write,
+                site.command,
+                site.backup_url,
+                site.backup,
+            ),
             backlog=BACKLOG,
             log_config=None,
             log_level="error",
@@ -146,7 +157,7 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
             config.ssl = site.tls_context()
             config.ssl.sni_callback = site.reload_certificate
         logging.getLogger("uvicorn.error").addFilter(_is_worth_logging)
-        sessions.start()
+        sessions.start(monitors=site.backup is None)
         await _Server(config).serve([site.listener])
 
     asyncio.run(run())

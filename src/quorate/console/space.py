@@ -56,6 +56,10 @@ class SpaceScan:
             "total": self.usage.expected,
             "rewritten": (found := self.usage.most_rewritten()) and {"key": quote_key(found[0]), "version": found[1]},
             "largest_keys": [{"key": quote_key(key), "size": size} for key, size in self.usage.largest_keys()],
+            "most_history": [
+                {"key": quote_key(key), "size": size, "revisions": count}
+                for key, size, count in self.usage.most_history()
+            ],
             "searched": self.usage.searched,
             "to_search": self.usage.keys_to_search(),
             **self._as_json(top, self.usage.parted(), top.whole * SHARE_MIN, DEPTH),

@@ -21,6 +21,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.runtime.resolve import resolve_host
 from quorate.server.boot.url_compare import difference, no_address
 from tests.compat.etcdutl.comparison import Pair, quorate
+from tests.support.oracle import QUORATE_ETCDUTL, run
 
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.process]
 
@@ -77,10 +78,18 @@ def test_unusable_temporary_directory_error_suggests_setting_tmpdir(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "backup.gz"
-    path.write_bytes(gzip.compress(b"a"))
+    path.write_bytes(gzip.compress(bytes(16) + b"\xed\xda\x0c\xed"))
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     with pytest.raises(BackupError, match="set TMPDIR"):
         SnapshotDisk(str(path), 0).open(str(path), read_only=True)
+
+
+@pytest.mark.parametrize("compress", [bytes, *FORMATS.values()])
+def test_wrong_kind_of_file_is_refused_before_it_is_copied(tmp_path: Path, compress: Compress) -> None:
+    (tmp_path / "dump").write_bytes(compress(b"INSERT INTO t VALUES (1);\n" * 400_000))
+    restore = ("snapshot", "restore", str(tmp_path / "dump"), f"--data-dir={tmp_path}/d", "--skip-hash-check")
+    done = run("prlimit", "--fsize=100000", *QUORATE_ETCDUTL, *restore)
+    assert (done.returncode, "not an etcd snapshot" in done.stderr) == (1, True), done.stderr
 
 
 def test_restore_accepts_data_dir_that_holds_only_lost_and_found(pair: Pair) -> None:

@@ -82,7 +82,7 @@ def test_restore_describes_the_file_and_wrong_sources_are_explained(database: by
     assert "Restored revision 2: 1 key." in text
     assert "larger --bump-revision" in text
     assert "holds a member's data" in fails("restore", data, f"--data-dir={data}2")
-    assert "is a file" in fails("history", "key", f"--from={file}")
+    assert "holds a member's data" in fails("history", "key", f"--from={data}")
 
 
 def test_snapshot_restore_equals_quorate_restore_unless_the_bump_is_given(database: bytes, tmp_path: Path) -> None:

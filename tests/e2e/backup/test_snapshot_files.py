@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
-from quorate.ops.backup import database
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo import sorter
 from tests.e2e.backup.exports import revert
@@ -38,7 +37,6 @@ def snapshot(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_export_and_undo_read_every_revision_that_a_snapshot_has(kind: str, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(database, "KEYS_IN_MEMORY", 50)
     monkeypatch.setattr(sorter, "RUN_BYTES", 20_000)
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         fill(client, [f"/app/{number}" for number in range(300)] + ["/apple"], '{"a": 1}')
@@ -215,7 +213,7 @@ def replaced(data: bytes, at: int, new: bytes) -> bytes:
         (lambda data: replaced(data[:-32], data.index(b"/app/150") // 4096 * 4096, bytes(4096)), "has the wrong ID"),
         (lambda data: data[:-32].replace(b"\n\x08/app/150", b"\n\x7f/app/150"), "cannot unmarshal"),
         (lambda data: data[:-32].replace(b"/app/150\x10\x03\x18\x03", b"/app/150\x10\x03\x18\x04"), "mod_revision"),
-        (lambda data: b"\x1f\x8b" + data, "unpack it first"),
+        (lambda data: b"\x1f\x8b" + data, "the gzip-compressed file is corrupt"),
         (lambda data: b"", "is not a file from"),
     ],
 )
@@ -236,7 +234,7 @@ def test_damage_is_refused_before_anything_is_written(snapshot: Path, tmp_path: 
         (["export", "key", "--at=14:05"], "--at cannot be used with a snapshot file"),
         (["undo", "key", "--from=missing.db"], "missing.db: no such snapshot file"),
         (["export", "key", "--from=missing.db"], "missing.db: no such snapshot file"),
-        (["export", "key", "--from=."], "--from needs a snapshot file"),
+        (["export", "key", "--from=."], "no backup archive at"),
         (["export", "key", "--from=/dev/null"], "cannot read a pipe"),
     ],
 )

@@ -20,12 +20,12 @@ from quorate import errors
 from quorate.client import BlockingClient, Client, EtcdError
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.reading.scope import Scope
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Target
 from quorate.ops.backup.undo import sorter
 from quorate.ops.backup.undo.apply import Applier
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.source import Source
 from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds, undo
 from tests.e2e.backup.keys import content, fill

@@ -5,7 +5,9 @@ import random
 import pytest
 
 from quorate.cli.quorate.shared.plan_diff import diff_lines
+from quorate.ops.keys.masked_values import masked_difference
 from tests.e2e.backup.exports import random_bytes
+from tests.e2e.console.kubernetes import stored
 
 SECRET = b'{"kind":"Secret","apiVersion":"v1","data":{"a":"aGlkZGVu"}}'
 REFERENCE = b'{"kind":"Gateway","ref":{"kind":"Secret"}}'
@@ -33,6 +35,20 @@ def test_lines(old, new, lines):
 
 def test_every_value_under_the_prefix_of_secrets_is_hidden():
     assert diff_lines(b"/registry/secrets/shop/login", b"hidden", None) == ["old value: Kubernetes Secret, 6 bytes"]
+
+
+def test_kubernetes_objects_are_decoded_and_masked_as_in_the_history() -> None:
+    def versions(kind: str, *values: str) -> list[bytes]:
+        fields = {"apiVersion": "v1", "kind": kind, "metadata": {"name": "web"}}
+        return [stored({**fields, "data": {"color": value}}) for value in values]
+
+    old, new = versions("ConfigMap", "blue", "pink")
+    assert {"-  color: blue", "+  color: pink"} <= set(diff_lines(b"/key", old, new))
+    assert "+kind: ConfigMap" in diff_lines(b"/key", None, new)
+    old, new = versions("Secret", "aGlkZGVu", "aGlkZGVt")
+    lines = diff_lines(b"/key", old, new)
+    assert lines == masked_difference(b"/key", old, new, "", "")[2:]
+    assert ("color" in str(lines), "aGlk" in str(lines), "hidde" in str(lines)) == (True, False, False)
 
 
 def test_any_two_different_values_give_printable_lines():

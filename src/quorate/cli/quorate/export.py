@@ -1,4 +1,4 @@
-"""`quorate export`: read keys from a cluster or a snapshot file, and print them as a YAML map."""
+"""`quorate export`: read keys from a cluster or a backup, and print them as a YAML map."""
 
 import asyncio
 import io
@@ -6,24 +6,21 @@ import os
 import stat
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final
 
 from quorate import errors
 from quorate.base.gotext import encode
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
-from quorate.cli.quorate.shared.archive import explained, warn
-from quorate.cli.quorate.shared.export_file import file_error
+from quorate.cli.quorate.shared.archive import warn
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.selection import revision_of, selection_of
-from quorate.cli.quorate.shared.snapshot_flag import opened_snapshot, snapshot_path
-from quorate.cli.shared.access import access_of, cluster_errors
+from quorate.cli.quorate.shared.sources import CLUSTER, access_to_source, source_kind
+from quorate.cli.shared.access import cluster_errors
 from quorate.cli.shared.context import Context
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
-from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.undo.scope import Scope
-from quorate.ops.backup.undo.source import read_file
+from quorate.ops.backup.reading.scope import Scope
 from quorate.ops.keys import export, map_writer
 from quorate.ops.keys.paging import Pager
 from quorate.ops.probe.access import Access
@@ -40,13 +37,12 @@ def run(context: Context) -> None:
     if "write-out" in context.changed and context.text("write-out") not in ("simple", "yaml"):
         raise ExitError(BAD_FEATURE, "export writes only YAML; for JSON, use `etcdctl get --prefix PREFIX -w json`")
     key, is_prefix = encode(selection.key or selection.prefixes[0]), not selection.key
-    if "from" in context.changed:
-        _from_file(context, key, is_prefix)
-        return
-    revision, access = revision_of(context), access_of(context)
+    scope = Scope((key,)) if is_prefix else Scope(keys=frozenset([key]))
+    revision = revision_of(context) if source_kind(context) == CLUSTER else 0
     compacted = {errors.COMPACTED.text: f"{errors.COMPACTED.text}; export a later revision, or use --from FILE"}
-    with cluster_errors(context, "export needs a user who may read all selected keys", compacted):
-        asyncio.run(_from_cluster(access, key, is_prefix, revision))
+    needs = "export needs a user who may read all selected keys"
+    with access_to_source(context, scope) as access, cluster_errors(context, needs, compacted):
+        asyncio.run(_export(access, key, is_prefix, revision))
 
 
 class _Printer:
@@ -90,7 +86,7 @@ class _Printer:
         self._start = ""
 
 
-async def _from_cluster(access: Access, key: bytes, is_prefix: bool, revision: int) -> None:
+async def _export(access: Access, key: bytes, is_prefix: bool, revision: int) -> None:
     async with access.client() as client:
         pager = Pager([span(key, None, prefix=is_prefix)], revision, most=PAGE_KEYS_MAX)
         with _output() as output:
@@ -102,24 +98,6 @@ async def _from_cluster(access: Access, key: bytes, is_prefix: bool, revision: i
                 with suppress(PermissionDeniedError):
                     near = (await pager.read(client, *span(key, None, prefix=True), limit=1, keys_only=True)).kvs
             printer.finish(pager.revision, bool(near))
-
-
-def _from_file(context: Context, key: bytes, is_prefix: bool) -> None:
-    if not (path := snapshot_path(context)):
-        given = context.text("from")
-        if os.path.isdir(given) or "://" in given:
-            raise bad_args("--from needs a snapshot file; `quorate restore ARCHIVE --output FILE` makes one")
-        raise file_error(given, "no such snapshot file") if given else bad_args("--from is empty; it needs a file")
-    scope, revision = Scope((key,)) if is_prefix else Scope(keys=frozenset([key])), revision_of(context)
-    with explained(), opened_snapshot(path) as file:
-        keys, origin = read_file(file, scope, revision, Scratch(context.text("work-dir")))
-    for text in origin.warnings:
-        warn(text)
-    with explained(), closing(keys), _output() as output:
-        printer = _Printer(output, key, is_prefix)
-        for name, value, lease, _ in keys:
-            printer.add(name, value, lease)
-        printer.finish(origin.revision, origin.near_keys > 0)
 
 
 @contextmanager

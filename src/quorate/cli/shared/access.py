@@ -55,14 +55,18 @@ def access_to(context: Context, endpoints: list[str], may_prompt: bool) -> Acces
     )
 
 
-def ask[Answer](context: Context, question: Callable[[Client], Awaitable[Answer]]) -> Answer:
+def ask[Answer](
+    context: Context, question: Callable[[Client], Awaitable[Answer]], access: Access | None = None
+) -> Answer:
     """Run a coroutine with one client, and return its result. Raises ExitError."""
-    return with_clients(context, 1, lambda clients: question(clients[0]))
+    return with_clients(context, 1, lambda clients: question(clients[0]), access)
 
 
-def with_clients[Answer](context: Context, count: int, work: Callable[[list[Client]], Awaitable[Answer]]) -> Answer:
-    """Run a coroutine with `count` clients, and return its result. Raises ExitError."""
-    access = access_of(context)
+def with_clients[Answer](
+    context: Context, count: int, work: Callable[[list[Client]], Awaitable[Answer]], given: Access | None = None
+) -> Answer:
+    """Run a coroutine with `count` clients, by default from the flags, and return its result. Raises ExitError."""
+    access = given or access_of(context)
 
     async def run() -> Answer:
         clients = [access.client() for _ in range(count)]

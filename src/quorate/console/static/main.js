@@ -2,6 +2,7 @@
 
 import {
 	Refused,
+	count,
 	empty,
 	failure,
 	get,
@@ -29,6 +30,9 @@ const PAGES = {
 	audit: ["Audit", "M3.5 2h9v12h-9zM6 5.5h4M6 8h4M6 10.5h2"],
 };
 
+const BACKUP_PAGES = ["keys", "space"];
+const pages = () => (session.backup ? BACKUP_PAGES : Object.keys(PAGES));
+
 export const session = {};
 let page;
 let live; // that page keeps its list while another one is shown
@@ -38,10 +42,7 @@ let live; // that page keeps its list while another one is shown
 export function place() {
 	const [name, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
 	const pairs = query.matchAll(/(\w+)=([^&]*)/g);
-	return [
-		Object.hasOwn(PAGES, name) ? name : "overview",
-		Object.fromEntries([...pairs].map((pair) => pair.slice(1))),
-	];
+	return [pages().includes(name) ? name : pages()[0], Object.fromEntries([...pairs].map((pair) => pair.slice(1)))];
 }
 
 export function link(name, params = {}) {
@@ -72,9 +73,11 @@ async function show() {
 // -- Navigation bar
 
 function frame() {
-	const links = Object.entries(PAGES).map(([name, [title, path]]) =>
-		h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title),
-	);
+	const links = pages().map((name) => {
+		const [title, path] = PAGES[name];
+		return h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title);
+	});
+	const readOnly = session.backup ? "A backup cannot be changed" : "To change keys, run quorate console --write";
 	document.body.replaceChildren(
 		h(
 			"nav",
@@ -88,9 +91,8 @@ function frame() {
 			),
 			h(
 				"div.foot",
-				!session.write &&
-					h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"),
-				h("span.account", account()),
+				!session.write && h("span.badge", { title: readOnly }, "read-only"),
+				h("span.account", !session.backup && account()),
 			),
 			h(
 				"div.foot",
@@ -98,9 +100,18 @@ function frame() {
 				h("button.icon", { title: "Keyboard shortcuts (?)", click: help }, "?"),
 			),
 		),
-		h("aside.outage", { role: "alert" }),
+		session.backup ? backupBanner(session.backup) : h("aside.outage", { role: "alert" }),
 		h("main", { tabindex: -1 }),
 		h("div.toast", { popover: "manual", role: "status" }),
+	);
+}
+
+function backupBanner({ name, revision, time, warnings }) {
+	const when = time ? ` (${new Date(time * 1000).toLocaleString()})` : "";
+	return h(
+		"aside.outage.backup",
+		h("p", h("b", "You are viewing a backup: "), h("code", name), ` at revision ${count(revision)}${when}.`),
+		warnings.map((text) => h("p", `Warning: ${text}`)),
 	);
 }
 
@@ -208,6 +219,7 @@ export function path(name, page) {
 
 // Upstream's etcdctl lacks some commands.
 export function commandLine(words) {
+	if (session.backup) return h("code", `quorate ${words.replace(/^\S+/, (name) => `${name} ${session.command}`)}`);
 	const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
 	return h("code", `${session.command.replace("etcdctl", program)} ${words}`);
 }
@@ -262,7 +274,7 @@ async function start() {
 		return;
 	}
 	frame();
-	watchMembers();
+	if (!session.backup) watchMembers();
 	localStorage.user = session.user;
 	addEventListener("hashchange", show);
 	show();

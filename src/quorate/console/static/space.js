@@ -18,7 +18,7 @@ import {
 	table,
 	tinted,
 } from "./dom.js";
-import { head, link, path } from "./main.js";
+import { head, link, path, session } from "./main.js";
 
 const POLL_MS = 400;
 const LABELED_AREA = 12000; // square pixels
@@ -61,7 +61,7 @@ class Space extends HTMLElement {
 		return head(
 			title,
 			() => `du ${quoted(this.level)}`,
-			h("button", { click: () => this.show({ in: this.level }, 1) }, "Rescan"),
+			!session.backup && h("button", { click: () => this.show({ in: this.level }, 1) }, "Rescan"),
 		);
 	}
 
@@ -72,10 +72,10 @@ class Space extends HTMLElement {
 			[h("b", bytes(size)), " in ", h("b", plural(keys, "key"))],
 			!done && [h("progress", { max: total || 1, value: keys }), total > 0 && ` of ${count(total)}`],
 			history > 0 && h("span", { title: "Old revisions, kept until compaction" }, `${bytes(history)} of history`),
-			done && `as of ${clock(top.at)}`,
+			done && !session.backup && `as of ${clock(top.at)}`,
 			!top.below.length && keys > 0 && h("a", { href: link("keys", { in: top.name }) }, "Show keys"),
 		);
-		if (!top.below.length) return this.replaceChildren(this.head(), sum, ...largestKeys(top));
+		if (!top.below.length) return this.replaceChildren(this.head(), sum, ...largestKeys(top), ...mostHistory(top));
 		const map = h("div.map", { role: "img", "aria-label": "Treemap of the table below" });
 		this.replaceChildren(
 			this.head(),
@@ -87,6 +87,7 @@ class Space extends HTMLElement {
 			),
 			this.table(top),
 			...largestKeys(top),
+			...mostHistory(top),
 		);
 		const { width, height } = map.getBoundingClientRect();
 		const all = squarify(parts(top), 0, 0, width, height);
@@ -120,9 +121,19 @@ class Space extends HTMLElement {
 	}
 }
 
+const named = (key) => h("a.key.wrapped", { href: link("keys", { key }) }, readable(key));
+
+function mostHistory({ most_history }) {
+	if (!most_history.length) return [];
+	const rows = most_history.map(({ key, size, revisions }) => [named(key), bytes(size), count(revisions)]);
+	return [
+		h("h2", "Keys with the most history"),
+		h("div.wide", table("numbers", rows, ["Key", "History", "Revisions"])),
+	];
+}
+
 function largestKeys({ below, largest_keys, rewritten, searched, to_search }) {
 	if (!largest_keys.length) return [];
-	const named = (key) => h("a.key.wrapped", { href: link("keys", { key }) }, readable(key));
 	const rows = largest_keys.map(({ key, size }) => [named(key), bytes(size)]);
 	const cause = ({ key, version }) =>
 		h("p.note", "Likely cause of the history: ", named(key), `, written ${count(version)} times`);

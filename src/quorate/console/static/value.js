@@ -47,12 +47,14 @@ class KeyValue extends HTMLElement {
 		const name = this.key ?? this.level;
 		const { at } = this.options;
 		const flags = !this.key ? "--prefix --keys-only " : at ? `--rev=${Number(at)} ` : "";
+		const exported = `export ${!this.key ? "--prefix " : at ? `--revision=${Number(at)} ` : ""}${quoted(name)}`;
 		const title = [h("a.back", { href: "#/keys" }, "← Keys"), path(name, "keys")];
 		return head(
 			title,
-			() => `get ${flags}${quoted(name)}`,
+			() => (session.backup ? exported : `get ${flags}${quoted(name)}`),
 			tools,
-			h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
+			!session.backup &&
+				h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
 		);
 	}
 
@@ -141,7 +143,7 @@ class KeyValue extends HTMLElement {
 			h(
 				"div.row",
 				h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"),
-				h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
+				!session.backup && h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
 				found.count > 0 && h("button", { click: () => download(this.level) }, "Download"),
 				session.write && h("button", { click: () => create(this.level) }, "New key"),
 			),

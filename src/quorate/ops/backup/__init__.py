@@ -9,6 +9,7 @@ Reading order:
   `catalog` (windows, gaps and findings), `summary`.
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
   `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.
+- Reading a backup like a cluster: `compressed` (snapshot files), `reading/`.
 - Upkeep: `verify`, `policy`, `retention`.
 - Writing: `agent/`.
 - Putting keys back on a running cluster: `undo/`.

@@ -96,6 +96,12 @@ class Database:
             if keys:
                 yield keys, values
 
+    def values(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
+        """Return the values of keys, in any order."""
+        found = list(map(self._buckets[bucket].get, keys))
+        self._map.madvise(mmap.MADV_DONTNEED)
+        return found
+
     def pairs(self, bucket: bytes) -> dict[bytes, bytes]:
         """Return the content of a small bucket."""
         return {key: content for batch in self.batches(bucket) for key, content in zip(*batch, strict=True)}

@@ -8,14 +8,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import groupby, takewhile
 
-from quorate.mvcc.record import key_of, key_value_fields
+from quorate.mvcc.record import key_value_fields
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.errors import DamagedError, IdentityError
 from quorate.ops.backup.frames import EVENTS, changes_in
-from quorate.ops.backup.objects import SECOND_US, show_revisions, show_time
-from quorate.ops.backup.replay import state_at
-from quorate.ops.backup.target import Point
+from quorate.ops.backup.objects import FOREVER, SECOND_US, show_revisions, show_time
 from quorate.ops.keys.changes import Change
 from quorate.ops.keys.history import DELETE, PUT, Revision
 
@@ -48,11 +46,13 @@ class Found:
     notes: list[str] = field(default_factory=list)
 
 
-def search(archive: Archive, history: ArchiveHistory, key: bytes, *, prefix: bool, limit: int, since: int) -> Found:
-    """Return the last `limit` changes from the revision `since` on. Raises ArchiveError."""
-    segments = takewhile(lambda each: each.last >= since, history.changes_backward())
+def search(
+    archive: Archive, history: ArchiveHistory, key: bytes, *, prefix: bool, limit: int, since: int, until: int = FOREVER
+) -> Found:
+    """Return the last `limit` changes from the revision `since` to `until`. Raises ArchiveError."""
+    segments = (s for s in takewhile(lambda s: s.last >= since, history.changes_backward()) if s.first <= until)
     total, done = sum(each.size for each in history.load_segments() if each.last >= since), 0
-    found = Found(history.revision + 1, history.revision)
+    found = Found(min(until, history.revision) + 1, min(until, history.revision))
     by_revision: dict[int, Seen] = {}
     try:
         for segment, content in archive.segments(segments):
@@ -65,13 +65,14 @@ def search(archive: Archive, history: ArchiveHistory, key: bytes, *, prefix: boo
                 continue
             if segment.last + 1 < found.first:
                 found.notes.append(_gap(history, segment.last + 1, found.first - 1))
-            found.first, found.last = min(found.first, max(segment.first, since)), max(found.last, segment.last)
+            found.first = min(found.first, max(segment.first, since))
+            found.last = max(found.last, min(segment.last, until))
             for seen in _matches(content, key, prefix):
                 revision = seen.change.revision
                 if not prefix and seen.step is None:
                     found.has_near_keys = True
                     continue
-                if revision >= since and seen.time_us <= by_revision.get(revision, seen).time_us:
+                if since <= revision <= until and seen.time_us <= by_revision.get(revision, seen).time_us:
                     by_revision[revision] = seen
         if len(by_revision) <= limit and found.first > max(since, 2):
             found.notes.append(_before(history, found.first))
@@ -82,7 +83,7 @@ def search(archive: Archive, history: ArchiveHistory, key: bytes, *, prefix: boo
     found.seen = [by_revision[revision] for revision in sorted(by_revision, reverse=True)[:limit]]
     found.more = len(by_revision) > limit
     found.notes += _untimed(found.seen)
-    found.notes += [str(each) for each in history.head.jumps if each.is_step and each.revision + 1 >= found.first]
+    found.notes += _clock_steps(history, found.first)
     return found
 
 
@@ -109,6 +110,10 @@ def _matches(content: SegmentContent, key: bytes, prefix: bool) -> Iterator[Seen
             yield seen
 
 
+def _clock_steps(history: ArchiveHistory, first: int) -> list[str]:
+    return [str(each) for each in history.head.jumps if each.is_step and each.revision + 1 >= first]
+
+
 def _gap(history: ArchiveHistory, first: int, last: int) -> str:
     text = f"the archive lacks the changes of {show_revisions(first, last)}"
     gaps = [gap for gap in history.gaps(history.windows()) if gap.first <= last and first <= gap.last]
@@ -133,10 +138,3 @@ def _untimed(seen: list[Seen]) -> Iterator[str]:
             start, end = map(show_time, period)
             which = show_revisions(revisions[-1], revisions[0])
             yield f"{which}: written between {start} and {end}, while no agent was watching"
-
-
-def value_at(archive: Archive, point: Point, key: bytes) -> bytes:
-    """Return a key's value at a point, or b"" if it did not exist. Raises ArchiveError."""
-    with state_at(archive, point) as state:
-        values = [key_value_fields(record)[4] for record in state.key_values() if key_of(record) == key]
-    return values[0] if values else b""

@@ -13,11 +13,13 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import groupby
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, DeadlineError, PermissionDeniedError
 from quorate.client.watch import WatchBatch, Watcher
 from quorate.ops.keys.history import REVISIONS_MAX, SEARCHED_REVISIONS, oldest_revision
+from quorate.ops.keys.indexed import IndexedClient
 from quorate.proto.kv_pb2 import Event
 
 POLL_S = 0.1
@@ -53,6 +55,7 @@ async def changes_under(client: Client, prefix: bytes, *, limit: int = REVISIONS
     before it is gone.
     """
     probe = prefix or b"\0"
+    since = since or int(isinstance(client, IndexedClient))
     while True:
         current = (await client.range(probe, count_only=True)).header.revision
         before = min(max(since - 1 if since else current - SEARCHED_REVISIONS, 1), current)
@@ -60,11 +63,25 @@ async def changes_under(client: Client, prefix: bytes, *, limit: int = REVISIONS
         found = Changes(current, oldest + 1, oldest > before)
         if oldest == current:
             return found
+        if isinstance(client, IndexedClient):
+            return _from_index(client, prefix, limit, found)
         try:
             await read_events(client, prefix, found.first, current, partial(_count, found, prefix, limit))
         except CompactedError:
             continue
         return found
+
+
+def _from_index(client: IndexedClient, prefix: bytes, limit: int, found: Changes) -> Changes:
+    for revision, records in groupby(client.changes(prefix, found.first), lambda record: record[0]):
+        if len(found.changes) == limit:
+            found.more = True
+            break
+        found.changes.append(change := Change(revision, b""))
+        for _, change.key, is_deleted in records:
+            change.deletes += is_deleted
+            change.puts += not is_deleted
+    return found
 
 
 async def read_events(

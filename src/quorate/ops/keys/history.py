@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.errors import TOO_MANY_OPS
+from quorate.ops.keys.indexed import IndexedClient
 from quorate.ops.keys.kubernetes import decompressed_size
 from quorate.proto import rpc_pb2 as pb
 
@@ -60,10 +61,11 @@ async def history(
     """Return up to `limit` revisions of a key, with about `bytes_max` bytes of values at most. Raises EtcdError.
 
     The list begins at the revision `until`, by default the current one. Deletions are searched back to the revision
-    `since`, by default for SEARCHED_REVISIONS.
+    `since`, by default for SEARCHED_REVISIONS in a cluster, and completely in a backup.
     """
     found = KeyHistory()
     size, revision = 0, until
+    since = since or int(isinstance(client, IndexedClient))
     try:
         while len(found.revisions) < limit:
             answer = await client.range(key, revision=revision, serializable=serializable)
@@ -96,6 +98,9 @@ async def last_deletion(client: Client, key: bytes, since: int, until: int, seri
 
     Raises CompactedError if the search reaches the compacted revision first.
     """
+    if isinstance(client, IndexedClient):
+        deleted = client.last_deletion(key, until)
+        return deleted if deleted >= since else 0
     last, first = until - 1, max(since - 1, 1)
     size = min(OPS_MAX, max(REQUEST_BYTES // len(key), 1))
     while last >= first:

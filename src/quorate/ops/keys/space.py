@@ -3,6 +3,7 @@
 Quorate members keep these counts, including each level's history, and serve them through quorate.Insight. With upstream
 etcd, all keys are read page by page at one revision. History is then known only for the whole database, as the size in
 use minus the live keys. Members do not count single keys, so the largest keys outside the levels are always read.
+A backup has the history of each key.
 """
 
 import asyncio
@@ -11,11 +12,13 @@ from bisect import insort
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import batched
 
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNIMPLEMENTED
+from quorate.ops.keys.indexed import IndexedClient
 from quorate.ops.keys.paging import MOST, Pager, Ranges
 from quorate.proto import LEVEL_NAME_MAX, insight_pb2, rpc_pb2
 
@@ -78,18 +81,26 @@ class Usage:
         self.searched = 0  # how many keys outside the levels were read
         self._largest: list[tuple[int, bytes]] = []  # of those keys: the negative size, and the key
         self._rewritten = (0, b"", 0)  # of those keys: the estimated bytes of old versions, the key, its version
+        self._histories: list[tuple[int, bytes, int]] = []  # the largest: negative bytes, the key, its old records
         self._levels = 1
         self._deepest = 0  # the most slashes in a level's name
 
-    def add(self, key: bytes, value_bytes: int) -> None:
+    def add(self, key: bytes, value_bytes: int, history: int = 0, records: int = 0) -> None:
+        """Count a key, which is deleted if `value_bytes` is negative, and the bytes and records of its history."""
         level, at = self.top, len(self._prefix)
+        exists = value_bytes >= 0
+        size = len(key) + value_bytes if exists else 0
+        if history:
+            insort(self._histories, (-history, key, records))
+            del self._histories[NAMED_KEYS:]
         while True:
-            level.keys += 1
-            level.size += len(key) + value_bytes
+            level.keys += exists
+            level.size += size
+            level.history += history
             level.largest = max(level.largest, value_bytes)
             at = key.find(b"/", at, LEVEL_NAME_MAX) + 1
             if at == 0:
-                if level is self.top:
+                if level is self.top and exists:
                     self.rank(key, value_bytes)
                 return
             name = key[:at]
@@ -115,6 +126,10 @@ class Usage:
     def largest_keys(self) -> list[tuple[bytes, int]]:
         """Return the largest keys that are in no child level, each with the bytes of the key and its value."""
         return [(key, -size) for size, key in self._largest] if self.keys_to_search() else []
+
+    def most_history(self) -> list[tuple[bytes, int, int]]:
+        """Return the keys with the most history, each with its bytes and records. Only a backup has them."""
+        return [(key, -size, records) for size, key, records in self._histories]
 
     def most_rewritten(self) -> tuple[bytes, int] | None:
         """If the keys in no child level are mostly history, return a key that can explain it, and its version."""
@@ -184,6 +199,9 @@ async def measure(
     If keys must be read in pages, `advance` is called after each page, and `usage` has the totals so far. `gentle`
     pauses after each page for as long as the page took.
     """
+    if isinstance(client, IndexedClient):
+        await _from_index(client, usage)
+        return
     status = await client.status()  # fail fast if the member is down, instead of waiting COUNT_TIMEOUT_S
     try:
         await _ask(client, usage, depth)
@@ -206,6 +224,15 @@ async def measure(
                 advance()
     if not name:
         usage.in_use = status.dbSizeInUse
+
+
+async def _from_index(client: IndexedClient, usage: Usage) -> None:
+    usage.has_history = True
+    for rows in batched(client.sizes(usage.top.name), MOST_OF_SMALL, strict=False):
+        for row in rows:
+            usage.add(*row)
+        await asyncio.sleep(0)  # the console serves other requests meanwhile
+    usage.expected = usage.top.keys
 
 
 async def _ask(client: Client, usage: Usage, depth: int) -> None:

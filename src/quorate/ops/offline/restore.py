@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.gotext import format_list
-from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
+from quorate.base.snapshot_file import DIGEST_BYTES, HEAD_BYTES, has_digest, is_database
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, NullLog
@@ -50,6 +50,7 @@ from quorate.server.boot.stored_state import check_loads, view_of
 from quorate.server.boot.url_compare import Resolve, no_address
 from quorate.server.boot.wal import encode_metadata
 from quorate.storage import schema
+from quorate.storage.bolt.db import BOTH_METAS_INVALID
 from quorate.storage.bolt.freelist import all_free
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.snapfile import save as save_snap
@@ -251,8 +252,10 @@ def _size_and_digest(disk: Disk, options: RestoreOptions) -> tuple[int, bytes]:
         if not has_digest(size):
             if not options.skip_hash_check:
                 raise BackupError("snapshot missing hash but --skip-hash-check=false")
-            return size, b""
-        return size - DIGEST_BYTES, digest
+            digest = b""
+        if size > COPY_BYTES and not is_database(file.read_at(HEAD_BYTES, 0)):  # do not copy it first
+            raise CorruptError(options.path, 0, f"{BOTH_METAS_INVALID}: this is not an etcd snapshot or database")
+        return size - len(digest), digest
     finally:
         file.close()
 

@@ -29,7 +29,7 @@ QUIET_S: Final = 1.0  # work that ends sooner shows no progress
 QUIET_BYTES: Final = 100_000  # nor does a smaller stage
 REDRAW_S: Final = 0.2
 LINE_S: Final = 5.0  # the time between lines if stderr is not a terminal
-_TARGET_FLAGS: Final = ("revision", "to", "before-delete")
+_TARGET_FLAGS: Final = ("revision", "to", "at", "before-delete")
 
 
 class ProgressLine:
@@ -41,7 +41,9 @@ class ProgressLine:
         self._width = 0
 
     def show(self, stage: str, done: int, total: int) -> None:
-        if total >= QUIET_BYTES and time.monotonic() >= self._next_s:
+        if self._is_terminal and done >= total:  # output may follow
+            self.clear()
+        elif total >= QUIET_BYTES and time.monotonic() >= self._next_s:
             self._next_s = time.monotonic() + (REDRAW_S if self._is_terminal else LINE_S)
             line = f"{stage}: {min(100 * done // max(total, 1), 100)}% of {human_bytes(total)}"
             sys.stderr.write(f"\r{line.ljust(self._width)}" if self._is_terminal else f"{line}\n")
@@ -62,7 +64,7 @@ def url_of(context: Context) -> str:
 
 
 def target_of(context: Context) -> Target:
-    """Return the point that --revision, --to or --before-delete ask for. Raises ExitError."""
+    """Return the point that --revision, --to, --at or --before-delete ask for. Raises ExitError."""
     given = [name for name in _TARGET_FLAGS if name in context.changed]
     if len(given) > 1:
         raise bad_args(f"--{given[0]} and --{given[1]} cannot be combined")
@@ -77,25 +79,8 @@ def target_of(context: Context) -> Target:
         return Target(before_delete=encode(context.text("before-delete")), history=history)
     if not given:
         return Target(history=history)
-    when = parse_time_flag("to", context.text("to"), datetime.now().astimezone())
+    when = parse_time_flag(given[0], context.text(given[0]), datetime.now().astimezone())
     return Target(time_us=from_datetime(when), history=history)
-
-
-def source_of(context: Context) -> str:
-    """Return the archive that --from names, or "" without that flag. Raises ExitError."""
-    if "from" in context.changed and not context.text("from"):
-        raise bad_args("--from is empty; it needs the archive's directory or URL")
-    for name in ("identity", "history"):
-        if name in context.changed and "from" not in context.changed:
-            raise bad_args(f"--{name} applies only together with --from")
-    url = context.text("from")
-    if os.path.isfile(url):
-        raise bad_args(
-            f"--from needs a backup archive, but {clean(url)} is a file; "
-            "`quorate export`, `quorate undo` and `quorate restore` read snapshot files"
-        )
-    refuse_data_dir(url)
-    return url
 
 
 def database_in(url: str) -> str:

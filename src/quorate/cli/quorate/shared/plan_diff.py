@@ -5,9 +5,16 @@ from typing import Final
 
 from quorate.base.gotext import quote
 from quorate.cli.quorate.shared.hints import plural
+from quorate.ops.keys.kubernetes import UnreadableError, read_value
 from quorate.ops.keys.linediff import changes
 from quorate.ops.keys.map_writer import text_of
-from quorate.ops.keys.masked_values import HIDDEN_CHANGE, has_secrets, is_kubernetes_secret, render_masked
+from quorate.ops.keys.masked_values import (
+    HIDDEN_CHANGE,
+    has_secrets,
+    is_kubernetes_secret,
+    masked_difference,
+    render_masked,
+)
 from quorate.ops.keys.redact import redact
 from quorate.ops.keys.rendering import CONTEXT_LINES, HEX
 
@@ -18,6 +25,10 @@ def diff_lines(key: bytes, old: bytes | None, new: bytes | None) -> list[str]:
     """Return a line diff of two values, or sizes for those that are not shown. None stands for an absent key."""
     if old == new:
         return ["same value, other lease"]
+    if any(_is_encoded_object(value) for value in (old, new) if value):
+        return [
+            line[0] + _escaped(line[1:]) for line in masked_difference(key, old or b"", new or b"", "", "")[2:]
+        ] or [HIDDEN_CHANGE]
     values = [value for value in (old, new) if value]
     is_secret = any(is_kubernetes_secret(key, value) for value in values)
     is_masked = not is_secret and any(text_of(value) and has_secrets(key, value) for value in values)
@@ -26,6 +37,14 @@ def diff_lines(key: bytes, old: bytes | None, new: bytes | None) -> list[str]:
     lines = changes(old_text, new_text, CONTEXT_LINES)
     is_whole = not (old_text and new_text) or "\n" not in old_text + new_text
     return [*old_note, *(lines[1:] if is_whole else lines), *new_note] or [HIDDEN_CHANGE]
+
+
+def _is_encoded_object(value: bytes) -> bool:
+    """Return whether a value is a Kubernetes object that is not stored as text."""
+    try:
+        return text_of(value) is None and isinstance(read_value(value), dict)
+    except UnreadableError:
+        return False
 
 
 def _shown(name: str, key: bytes, value: bytes | None, is_secret: bool, is_masked: bool) -> tuple[str, list[str]]:

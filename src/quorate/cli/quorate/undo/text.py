@@ -55,7 +55,7 @@ def undo_report(plan: Plan, origin: Origin) -> Report:
         "plan": {**groups_json(groups), "unchanged": plan.unchanged},
     }
     if file := origin.file:
-        members = [{"id": f"{member:x}", "name": name} for member, name in file.members.items()]
+        members = [{"id": f"{member:x}", "name": name} for member, name in file.member_names.items()]
         fields["snapshot"] = {"revision": file.revision, "members": members}
     lines = [*_heading(plan, origin), *_key_lines(plan), *_later_writes(plan, origin), *_ending(plan, shortfall)]
     warnings = [*origin.warnings, *[_LEASE_WARNING] * bool(plan.lease_alive.count)]
@@ -76,7 +76,7 @@ def _heading(plan: Plan, origin: Origin) -> list[str]:
         start = f"Plan: bring back deleted keys of {', '.join(parts)}, as of revision {origin.revision}{when}, from"
     if file := origin.file:
         about = f"The snapshot has revision {file.revision}, and these members: {show_members(file)}."
-        return [f"{start} the snapshot {clean(file.path)}.", clean(about)]
+        return [f"{start} the snapshot {clean(file.name)}.", clean(about)]
     return [f"{start} the archive's history {origin.history}." if origin.history else f"{start} the cluster's history."]
 
 

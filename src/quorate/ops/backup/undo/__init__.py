@@ -1,7 +1,6 @@
 """Undo: make some keys of a running cluster equal to what they were at an earlier revision.
 
-Reading order: `scope` (which keys, and reading them), `sorter` (sorting on disk), `snapshot_file`, `wal_ahead` (the
-writes that a member's database lacks), `source` (the earlier state, from the cluster, an archive or such a file),
+Reading order: `sorter` (sorting on disk), `source` (the earlier state, from the cluster, an archive or a file),
 `file_check` (whether a file fits the cluster), `plan` (the difference), `apply` (writing it), `deleted` (the plan for
 --before-delete), `revert` (the plan for --only-revisions), `imports` (the plans for `quorate import`).
 

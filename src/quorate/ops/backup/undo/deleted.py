@@ -18,9 +18,9 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.frames import EVENTS, changes_in
+from quorate.ops.backup.reading.scope import Scope
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import OldKey, Origin, UndoError
 from quorate.ops.keys.changes import read_events

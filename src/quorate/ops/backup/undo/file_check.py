@@ -17,10 +17,9 @@ from typing import Final, NamedTuple
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, PermissionDeniedError
-from quorate.mvcc.record import key_of, key_value_fields
+from quorate.ops.backup.reading.scope import READ_TIMEOUT_S, Scan, Scope
+from quorate.ops.backup.reading.snapshot_file import SnapshotFile
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.undo.scope import READ_TIMEOUT_S, Scan, Scope
-from quorate.ops.backup.undo.snapshot_file import SnapshotFile
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import show_members
 
@@ -48,12 +47,12 @@ async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile, revisi
     header = (await client.range(scope.probe, count_only=True)).header
     # A proxy lists no member with an ID.
     listed = {(each.ID, each.name) for each in await client.members() if each.ID}
-    if not listed and header.member_id not in file.members:
-        return f"the endpoint is a proxy, and {file.path} lacks the member behind it, {header.member_id:x}"
-    if listed and listed.isdisjoint(file.members.items()):
-        return f"the cluster has none of the members of {file.path}, by name and ID: {show_members(file)}"
+    if not listed and header.member_id not in file.member_names:
+        return f"the endpoint is a proxy, and {file.name} lacks the member behind it, {header.member_id:x}"
+    if listed and listed.isdisjoint(file.member_names.items()):
+        return f"the cluster has none of the members of {file.name}, by name and ID: {show_members(file)}"
     if header.revision < file.revision:
-        return f"the cluster is at revision {header.revision}, but {file.path} is already at revision {file.revision}"
+        return f"the cluster is at revision {header.revision}, but {file.name} is already at revision {file.revision}"
     revision = file.check_revision(revision or file.revision)
     found = other = await _compare(client, scope, file, revision, scratch)
     if not (found.contradicting or found.has_equal) and (sample := await _old_keys(client, revision)):
@@ -64,7 +63,7 @@ async def file_mismatch(client: Client, scope: Scope, file: SnapshotFile, revisi
     if not key:
         return ""
     shown = repr(key.decode(errors="backslashreplace"))
-    return f"{file.path} is another cluster's, or is corrupt: its key {shown} contradicts this cluster's history"
+    return f"{file.name} is another cluster's, or is corrupt: its key {shown} contradicts this cluster's history"
 
 
 async def _old_keys(client: Client, revision: int) -> frozenset[bytes]:
@@ -78,18 +77,19 @@ async def _old_keys(client: Client, revision: int) -> frozenset[bytes]:
 async def _compare(client: Client, scope: Scope, file: SnapshotFile, revision: int, scratch: Scratch) -> _Finding:
     """Compare the file with the cluster's state at a revision, or with its current keys if that is compacted."""
     with suppress(CompactedError), closing(Sorter[_Row](scratch)) as then, closing(Sorter[_Row](scratch)) as stored:
-        has_keys = bool(await _read_cluster(Scan(client, scope, revision), file, revision, then))
-        _read_file(file, scope, revision, scratch, stored)
+        has_keys = bool(await _read_keys(Scan(client, scope, revision), file, revision, then))
+        await _read_keys(Scan(file, scope, revision), file, revision, stored)
         return _Finding(_first_difference(then, stored), has_equal=has_keys)
     with closing(Sorter[_Row](scratch)) as live, closing(Sorter[_Row](scratch)) as stored:
-        shared = await _read_cluster(Scan(client, scope, 0, follow=True), file, revision, live)
+        shared = await _read_keys(Scan(client, scope, 0, follow=True), file, revision, live)
         if not shared:
             return _Finding()
-        _read_file(file, scope, max(shared, file.oldest_revision), scratch, stored)
+        readable = max(shared, file.oldest_revision)
+        await _read_keys(Scan(file, scope, readable), file, readable, stored)
         return _compare_live(live, stored, shared, file)
 
 
-async def _read_cluster(scan: Scan, file: SnapshotFile, revision: int, rows: Sorter[_Row]) -> int:
+async def _read_keys(scan: Scan, file: SnapshotFile, revision: int, rows: Sorter[_Row]) -> int:
     """Add the keys that existed at a revision. Return the last revision up to it that wrote one of them."""
     last = 0
     async for page in scan.pages("Checking the keys", file.progress):
@@ -99,16 +99,6 @@ async def _read_cluster(scan: Scan, file: SnapshotFile, revision: int, rows: Sor
                 rows.add((key, created, modified, zlib.crc32(pair.value)), len(key))
                 last = max(last, modified if modified <= revision else created)
     return last
-
-
-def _read_file(file: SnapshotFile, scope: Scope, revision: int, scratch: Scratch, rows: Sorter[_Row]) -> None:
-    try:
-        for record in file.key_values(revision, scratch):
-            if key_of(record) in scope:
-                key, created, modified, _, value, _ = key_value_fields(record)
-                rows.add((key, created, modified, zlib.crc32(value)), len(key))
-    except OSError as error:
-        raise scratch.failure(error) from None
 
 
 def _first_difference(then: Iterable[_Row], stored: Iterable[_Row]) -> bytes:

@@ -7,9 +7,9 @@ from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import PermissionDeniedError
+from quorate.ops.backup.reading.scope import Scope
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.source import OldKey, UndoError
 from quorate.ops.keys.export import Export
 from quorate.ops.keys.writer import Keys

@@ -14,8 +14,8 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import PermissionDeniedError
 from quorate.ops.backup.progress import Progress
+from quorate.ops.backup.reading.scope import Scan, Scope
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.undo.scope import Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import OldKey
 from quorate.ops.keys.writer import ACTIONS, DELETE, RECREATE, RESET, Keys, Step

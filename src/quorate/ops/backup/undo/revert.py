@@ -9,9 +9,9 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError
 from quorate.ops.backup.progress import Progress
+from quorate.ops.backup.reading.scope import Scan, Scope
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.plan import Plan
-from quorate.ops.backup.undo.scope import Scan, Scope
 from quorate.ops.backup.undo.source import OldKey, Origin
 from quorate.ops.keys.writer import Keys
 from quorate.proto.kv_pb2 import KeyValue

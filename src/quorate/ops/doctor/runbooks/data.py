@@ -59,6 +59,9 @@ RUNBOOKS = {
               $ etcdctl endpoint status --cluster -w table
         """,
         fix="""
+            - On upstream etcd, first find the keys whose history fills the database. A compaction deletes the evidence.
+              $ etcdctl snapshot save snapshot.db
+              $ quorate du --from=snapshot.db
             - Free space and disarm the alarm. Writes work again if this exits with status 0. "Reclaim space" has the
               details.
               $ quorate maintain

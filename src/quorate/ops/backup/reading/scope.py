@@ -1,4 +1,4 @@
-"""Selects the keys of an undo, and reads them from a cluster in pages.
+"""Selects the keys of a command, and reads them from a cluster or a backup in pages.
 
 Kubernetes stores a namespace's objects at ROOT/RESOURCE/NAMESPACE/NAME. Custom resources and services have one more
 level: ROOT/GROUP/RESOURCE/NAMESPACE/NAME, where GROUP contains a dot or is "services". Names contain no slash.

@@ -9,110 +9,112 @@ from quorate.base.units import human_bytes
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
 from quorate.membership.member import parse_hex_id, parse_member_json
-from quorate.ops.backup.database import Batch, Database, key_values, meta_at, with_progress
+from quorate.ops.backup.compressed import SnapshotDisk
+from quorate.ops.backup.database import Batch, Database, meta_at, with_progress
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.progress import Progress
+from quorate.ops.backup.reading.index import Index
+from quorate.ops.backup.reading.scope import Scope
+from quorate.ops.backup.reading.view import View
+from quorate.ops.backup.reading.wal_ahead import unapplied_writes
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.undo.scope import Scope
-from quorate.ops.backup.undo.wal_ahead import unapplied_writes
-from quorate.ops.offline.files import page_offset, reading, unprotected_bytes, without_path
+from quorate.ops.offline.files import BackupError, page_offset, reading, unprotected_bytes, without_path
 from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.status import check_digest
+from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
 
 
-class SnapshotFile:
+class SnapshotFile(View):
     """A file that has passed the checks of `open_snapshot_file`."""
 
-    def __init__(self, disk: Disk, path: str, database: Database, has_checksum: bool, progress: Progress) -> None:
-        self.path = path
-        self.revision = database.revision
-        self.oldest_revision = max(database.compact_revision, 1)
-        self.members = _members_of(path, database)
-        self.has_checksum = has_checksum
-        self.warnings: list[str] = []
+    def __init__(self, path: str, database: Database, index: Index, revision: int, progress: Progress) -> None:
+        super().__init__(path, index, max(database.compact_revision, 1), min(revision, database.revision))
+        self.member_names = _members_of(path, database)
+        self.has_checksum = has_digest(database.size)
         self.progress = progress
-        self._disk = disk
         self._database = database
-
-    def key_values(self, revision: int, scratch: Scratch) -> Iterator[bytes]:
-        """Iterate over the encoded mvccpb.KeyValue of each key that exists at a revision. Raises ArchiveError."""
-        return key_values(self._records, self.check_revision(revision), scratch)
 
     def check_revision(self, revision: int) -> int:
         """Return a revision. Raises ArchiveError if the file lacks it."""
         if not self.oldest_revision <= revision <= self.revision:
             raise ArchiveError(
-                f"{self.path} lacks revision {revision}: it has the revisions from {self.oldest_revision} to "
-                f"{self.revision}"
+                f"{self.name} lacks revision {revision}: it has the revisions from {self.oldest_revision} to "
+                f"{self._database.revision}"
             )
         return revision
 
     def check_wal(self, scope: Scope) -> None:
         """Raise ArchiveError if the file is a member's database, and lacks writes in a scope. Raises OSError."""
         applied = schema.decode_u64(self._database.pairs(schema.META).get(schema.CONSISTENT_INDEX))
-        count = 0 if self.has_checksum else unapplied_writes(self._disk, self.path, applied, scope)
+        count = 0 if self.has_checksum else unapplied_writes(OsDisk(), self.name, applied, scope)
         if count is None:
             raise ArchiveError(
-                f"{self.path} may lack its member's last writes, and there is no member/wal to check that. Use a "
+                f"{self.name} may lack its member's last writes, and there is no member/wal to check that. Use a "
                 f"snapshot. If the member was stopped cleanly, add --revision={self.revision}"
             )
         if count:
             raise ArchiveError(
-                f"{self.path} lacks the last writes to the selected keys, which are only in the member's WAL (up to "
+                f"{self.name} lacks the last writes to the selected keys, which are only in the member's WAL (up to "
                 f"{count}). Use a snapshot, or stop the member cleanly after it has started again. To accept the "
                 f"state before those writes, add --revision={self.revision}"
             )
 
-    def check_records(self) -> None:
-        """Raise CorruptError if a record is malformed, misplaced or missing."""
-        check = RecordCheck(self.oldest_revision, tracks_keys=False)
-        for keys, values in self._records("Checking"):
-            check.add(keys, values)
-            if problems := check.malformed or check.problems:
-                raise CorruptError(self.path, -1, problems[0])
-
-    def _records(self, stage: str) -> Iterator[Batch]:
-        return with_progress(self._database.batches(schema.KEY), stage, self._database.size, self.progress)
-
 
 @contextmanager
-def open_snapshot_file(disk: Disk, path: str, progress: Progress) -> Iterator[SnapshotFile]:
-    """Check the whole file, and keep members from opening it. Raises ArchiveError and OSError."""
+def open_snapshot_file(path: str, revision: int, scratch: Scratch, progress: Progress) -> Iterator[SnapshotFile]:
+    """Check the whole file, index it up to a revision (0: its newest), and keep members from opening it.
+
+    Raises ArchiveError and OSError.
+    """
     with ExitStack() as stack:
         try:
+            disk = stack.enter_context(closing(SnapshotDisk(path, 0, scratch, progress)))
             db, _ = stack.enter_context(reading(disk, path, NullLog(), wait=False))
-            file = stack.enter_context(open(path, "rb"))
-            has_checksum = _check_checksum(disk, path)
+            file = disk.decompressed or stack.enter_context(open(path, "rb"))
+            _check_checksum(disk, path)
             _check_pages(db, file)
             database = stack.enter_context(closing(Database(file, path, db.meta)))
             if schema.KEY not in database.bucket_names:
                 raise ArchiveError(f"{path} is a bbolt database, but not one of etcd")
-            snapshot = SnapshotFile(disk, path, database, has_checksum, progress)
-            if not has_checksum:
+            index = stack.enter_context(closing(Index(database, scratch)))
+            snapshot = SnapshotFile(path, database, index, revision or database.revision, progress)
+            index.fill(
+                _checked_records(path, database, progress), snapshot.check_revision(revision or database.revision)
+            )
+            if not snapshot.has_checksum:
                 snapshot.warnings.append(_copy_warning(db))
-            snapshot.check_records()
         except BlockingIOError:
             raise ArchiveError(
                 f"{path} is in use; stop the member, or take a snapshot with `etcdctl snapshot save`"
             ) from None
+        except BackupError as error:
+            raise ArchiveError(str(error)) from None
         except CorruptError as error:
             if BOTH_METAS_INVALID in error.text:
                 raise ArchiveError(
                     f"{path} is not a file from `etcdctl snapshot save`, nor a member's member/snap/db; if it is "
-                    "compressed or encrypted, unpack it first"
+                    "encrypted, decrypt it first"
                 ) from None
             raise ArchiveError(f"{path} is corrupt: {without_path(error)}; use another snapshot") from None
         yield snapshot
 
 
-def _check_checksum(disk: Disk, path: str) -> bool:
-    """Return whether the file has a checksum. Raises CorruptError."""
+def _checked_records(path: str, database: Database, progress: Progress) -> Iterator[Batch]:
+    """Iterate over the `key` bucket. Raises CorruptError if a record is malformed, misplaced or missing."""
+    check = RecordCheck(max(database.compact_revision, 1), tracks_keys=False)
+    for batch in with_progress(database.batches(schema.KEY), "Indexing", database.size, progress):
+        check.add(*batch)
+        if problems := check.malformed or check.problems:
+            raise CorruptError(path, -1, problems[0])
+        yield batch
+
+
+def _check_checksum(disk: Disk, path: str) -> None:
     offset, matches = check_digest(disk, path)
     if not matches:
         raise CorruptError(path, offset, "SHA-256 checksum mismatch")
-    return offset >= 0
 
 
 def _check_pages(db: Db, file: IO[bytes]) -> None:

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
-from quorate.ops.backup.undo.scope import Scope
+from quorate.ops.backup.reading.scope import Scope
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.raft.codec import decode_entry
