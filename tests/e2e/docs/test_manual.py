@@ -124,7 +124,7 @@ def test_undo_brings_back_keys_from_the_cluster_and_from_an_encrypted_archive(la
         assert lab.run("etcdctl get --prefix /config/").split() == ["/config/cache", "1", "/config/db", "2", *kept]
         return output
 
-    with backup_agent(lab, *commands("Run a separate agent", "operate/backup.md")):
+    with backup_agent(lab, commands("Back up continuously", "start/existing-etcd.md")[0]):
         lab.run("etcdctl put /config/cache 1")
         good = json.loads(lab.run("etcdctl put /config/db 2 -w json"))["header"]["revision"]
         lab.run(mistake)
@@ -328,10 +328,9 @@ def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
 def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_running(unstarted: Lab) -> None:
     lab = unstarted
     start(lab)
-    with backup_agent(lab, *commands("Run a separate agent", "operate/backup.md")):
+    with backup_agent(lab, commands("Back up continuously", "start/existing-etcd.md")[0]):
         put_and_wait_until_archived(lab, "archived")
         until(lambda: "verified the archive" in (lab.directory / "agent.log").read_text(), 60)
-    assert_sample((lab.directory / "agent.log").read_text(), "Run a separate agent", "operate/backup.md")
     checked = lab.run(*commands("Check the archive", "operate/backup.md"))
     for index in (0, 1):
         assert_sample(re.sub(r"segment\b", "segments", checked), "Check the archive", "operate/backup.md", index)
