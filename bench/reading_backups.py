@@ -98,7 +98,6 @@ def main() -> None:
     parser.add_argument("--megabytes", type=int, default=2000, help="size of the snapshot")
     parser.add_argument("--value-bytes", type=int, default=2500)
     parser.add_argument("--sources", nargs="+", choices=SOURCES, default=SOURCES)
-    parser.add_argument("--commands", nargs="+", choices=COMMANDS, default=COMMANDS)
     args = parser.parse_args()
     flags = ["--unsafe-no-fsync", f"--max-txn-ops={BATCH}", "--max-request-bytes=10000000"]
     with workspace() as folder, closing(Member("upstream", flags=[*flags, f"--quota-backend-bytes={2**34}"])) as member:
@@ -111,15 +110,14 @@ def main() -> None:
             print(f"{'db':8}{'etcdutl restore':16}{measure(*restore)}", flush=True)
             shutil.rmtree(folder / "restored")
         for kind in args.sources:
-            source, point = snapshot.with_suffix(f".{kind}"), []
-            if kind == "archive":  # undo reads it only if the cluster has compacted the revision
-                with agent(member, source), BlockingClient(member.endpoint, timeout_s=600) as client:
-                    client.compact(client.put("/later", "").header.revision, physical=True)
-                point = [f"--revision={revision}"]
+            source = snapshot.with_suffix(f".{kind}")
+            if kind == "archive":
+                with agent(member, source):
+                    pass
             elif kind != "db":
                 compress(snapshot, kind)
-            for name in args.commands:
-                words = [*COMMANDS[name], f"--from={source}", *point, f"--endpoints={member.endpoint}"]
+            for name in COMMANDS if kind == "db" else ["du"]:  # only opening the source differs
+                words = [*COMMANDS[name], f"--from={source}", f"--endpoints={member.endpoint}"]
                 print(f"{kind:8}{name:16}{measure(QUORATE, *words, '--command-timeout=10m')}", flush=True)
 
 

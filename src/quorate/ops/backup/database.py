@@ -97,10 +97,8 @@ class Database:
                 yield keys, values
 
     def values(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of keys, in any order."""
-        found = list(map(self._buckets[bucket].get, keys))
-        self._map.madvise(mmap.MADV_DONTNEED)
-        return found
+        """Return the values of keys, in any order. Their pages stay mapped, because the next keys may share them."""
+        return list(map(self._buckets[bucket].get, keys))
 
     def pairs(self, bucket: bytes) -> dict[bytes, bytes]:
         """Return the content of a small bucket."""

@@ -5,7 +5,8 @@ spelled out, because Python's change with its Unicode version. Only the header a
 """
 
 import re
-from base64 import b64encode, encodebytes
+from base64 import b64encode
+from string import ascii_letters, digits
 from typing import Final
 
 HEADER: Final = "# quorate export:"
@@ -19,7 +20,8 @@ _NOT_IN_BLOCK: Final = re.compile(rf"[{_HIDDEN}]|[ \t]$", re.MULTILINE)  # edito
 _NOT_IN_SINGLE_QUOTES: Final = re.compile(rf"[{_HIDDEN}\t\n]")
 _ESCAPED: Final = re.compile(rf'[{_HIDDEN}\t\n"\\]')
 _ESCAPES: Final = {"\t": r"\t", "\n": r"\n", "\r": r"\r", '"': r"\"", "\\": r"\\"}
-_PLAIN: Final = re.compile(r"[A-Za-z/][-A-Za-z0-9_./@+=,: ]*(?<![: ])")
+_PLAIN_BYTES: Final = f"{ascii_letters}{digits}-_./@+=,: ".encode()
+_PLAIN_START: Final = re.compile(r"[A-Za-z/]")
 _NOT_STRINGS: Final = frozenset(("y", "n", "yes", "no", "on", "off", "true", "false", "null"))
 _LINE: Final = re.compile(r"[^\n]*\n|[^\n]+")
 
@@ -33,7 +35,7 @@ def header(key: bytes, is_prefix: bool) -> str:
 def entry(key: bytes, value: bytes) -> str:
     """Return the lines of one key."""
     text = text_of(key)
-    name = _binary(key) if text is None else _one_line(text)
+    name = _binary(key) if text is None else _one_line(text, _special(key))
     if len(name.encode()) > SIMPLE_KEY_BYTES:
         name = f"? {name}\n"
     return f"{name}: {_value(value)}\n"
@@ -55,11 +57,14 @@ def text_of(data: bytes) -> str | None:
 def _value(value: bytes) -> str:
     text = text_of(value)
     if text is None:
-        return _binary(value) if len(value) <= BINARY_LINE_BYTES else f"!!binary {_block(encodebytes(value).decode())}"
-    if '"' in text and not _NOT_IN_SINGLE_QUOTES.search(text):  # such as JSON
+        if len(value) <= BINARY_LINE_BYTES:
+            return _binary(value)
+        return "!!binary |\n  " + b64encode(value, wrapcol=BINARY_LINE_BYTES // 3 * 4).replace(b"\n", b"\n  ").decode()
+    special = _special(value)
+    if '"' in special and not _NOT_IN_SINGLE_QUOTES.search(special):  # such as JSON
         return "'" + text.replace("'", "''") + "'"
-    if "\n" not in text or not text.strip(" \t\n"):
-        return _one_line(text)
+    if "\n" not in special or not text.strip(" \t\n"):
+        return _one_line(text, special)
     if not _NOT_IN_BLOCK.search(text):
         return _block(text)
     # An escaped line break adds nothing to the value, and neither do the spaces after it.
@@ -74,10 +79,17 @@ def _block(text: str) -> str:
     return f"|{indentation}{chomping}" + "".join(f"\n  {line}" if line else "\n" for line in lines)
 
 
-def _one_line(text: str) -> str:
+def _special(data: bytes) -> str:
+    """Return the characters of a text that may need quotes. Regular expressions are slow on the whole text."""
+    return data.translate(None, _PLAIN_BYTES).decode()
+
+
+def _one_line(text: str, special: str) -> str:
     """Quote a text unless every YAML reader takes it for a string."""
-    is_plain = _PLAIN.fullmatch(text) and ": " not in text and text.lower() not in _NOT_STRINGS
-    return text if is_plain else _quoted(text)
+    is_plain = not special and _PLAIN_START.match(text) and not text.endswith((":", " "))
+    if is_plain and (":" not in text or ": " not in text) and text[:6].lower() not in _NOT_STRINGS:
+        return text
+    return _quoted(text) if _ESCAPED.search(special) else f'"{text}"'
 
 
 def _quoted(text: str) -> str:

@@ -16,7 +16,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.scratch import Scratch
 from quorate.storage import schema
 
-CACHE_KIB: Final = 32 << 10  # also the memory for sorting
+CACHE_KIB: Final = 16 << 10  # also the memory for sorting
 NO_END: Final = b"\0"
 
 Row = tuple[bytes, bytes, int]
@@ -38,7 +38,7 @@ class Index:
         self._sql = sqlite3.connect("", isolation_level=None)
         scratch.file().close()  # SQLite would not say what is wrong with the directory
         path = scratch.path.encode(errors="surrogateescape").decode(errors="replace").replace("'", "''")
-        for setting in (f"temp_store_directory = '{path}'", "journal_mode = OFF", f"cache_size = -{CACHE_KIB}"):
+        for setting in (f"temp_store_directory = '{path}'", "journal_mode = OFF", "threads = 1", f"cache_size = -{CACHE_KIB}"):
             self._one(f"PRAGMA {setting}")
         self._one("CREATE TABLE records (key BLOB, size INTEGER, revision BLOB, record BLOB)")
 
@@ -51,11 +51,13 @@ class Index:
         end, stored_end = revision_key(revision + 1, 0), revision_key(self._database.revision + 1, 0)
         self._one("BEGIN")
         for revisions, records in batches:
-            copies = records if revisions[0] >= stored_end else repeat(None)
+            # The sqlite3 module binds a bytearray and a number several times faster than bytes and None.
+            copies = records if revisions[0] >= stored_end else repeat(0)
             rows = [
-                (*key_and_value_length(record), at, copy)
+                (bytearray(key), size, bytearray(at), copy)
                 for at, record, copy in zip(revisions, records, copies, strict=False)
                 if record and at < end  # a bumped revision has an empty record
+                for key, size in [key_and_value_length(record)]
             ]
             try:
                 self._sql.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)

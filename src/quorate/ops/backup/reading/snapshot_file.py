@@ -1,6 +1,7 @@
 """Reads keys from a snapshot file, or from a stopped member's database, without changing it."""
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from typing import IO
 
@@ -73,8 +74,12 @@ def open_snapshot_file(path: str, revision: int, scratch: Scratch, progress: Pro
             disk = stack.enter_context(closing(SnapshotDisk(path, 0, scratch, progress)))
             db, _ = stack.enter_context(reading(disk, path, NullLog(), wait=False))
             file = disk.decompressed or stack.enter_context(open(path, "rb"))
-            _check_checksum(disk, path)
-            _check_pages(db, file)
+            with ThreadPoolExecutor(1) as pool:
+                checksum = pool.submit(_check_checksum, disk, path)
+                try:
+                    _check_pages(db, file)
+                finally:
+                    checksum.result()  # a mismatch explains any other problem
             database = stack.enter_context(closing(Database(file, path, db.meta)))
             if schema.KEY not in database.bucket_names:
                 raise ArchiveError(f"{path} is a bbolt database, but not one of etcd")
