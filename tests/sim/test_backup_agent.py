@@ -18,6 +18,7 @@ from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import DAY, MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
 from tests.sim.archive.split_steps import start_twin
+from tests.support.archive_state import key_values
 
 TAKEOVER = 20 * SECOND
 
@@ -279,7 +280,7 @@ def test_agent_refills_an_emptied_archive_after_30_seconds(world):
     world.until(lambda: process.log.rpartition("backing up")[2].count("verified the archive"))
     archive = Archive(empty, scratch=world.archive.scratch)
     with state_at(archive, locate(archive, load_histories(empty), Target())) as state:
-        assert list(state.key_values()) == world.cluster.records(world.cluster.revision)
+        assert key_values(state) == world.cluster.records(world.cluster.revision)
 
 
 def test_agent_exits_without_a_change_if_the_archive_of_another_cluster_appears(world):

@@ -16,6 +16,7 @@ from quorate.ops.backup.target import Target, locate
 from quorate.ops.doctor.backup import continuous_backup
 from quorate.ops.probe.state import ArchiveListing
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, PERIODS, SECOND, TOLERANCE, revisions_in
+from tests.support.archive_state import key_values
 
 SAMPLES = 4
 LOSS = "missing|no backup of this cluster"
@@ -115,7 +116,7 @@ class Check:
         if has_old_version:
             revision = int(found[1])
             with state_at(world.archive, self._locate(Target(revision, history=world.ledger.name))) as state:
-                assert list(state.key_values()) == world.cluster.records(revision), "the archive's version is lost"
+                assert key_values(state) == world.cluster.records(revision), "the archive's version is lost"
 
     def _locate(self, target):
         return locate(self.world.archive, self.histories, target)
@@ -160,7 +161,7 @@ class Check:
             excused = self.world.accepted
             if "different data" in str(state.warnings):
                 excused = excused | {bad: good for good, bad in ledger.cluster.flipped.items()}
-            records = [excused.get(each, each) for each in state.key_values()]
+            records = [excused.get(each, each) for each in key_values(state)]
             assert records == ledger.cluster.records(revision), f"revision {revision} has other keys"
             damaged = list(state.damaged)
             if self.world.store.is_full:  # it cannot record that the changes up to the snapshot have expired

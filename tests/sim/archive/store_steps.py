@@ -9,6 +9,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import HOUR, MINUTE, SECOND, is_data
+from tests.support.archive_state import key_values
 
 
 def restored_records(world, store, revision, history):
@@ -17,7 +18,7 @@ def restored_records(world, store, revision, history):
     with suppress(ArchiveError):
         point = locate(archive, load_histories(store), Target(revision, history=history))
         with state_at(archive, point) as state:
-            return [world.accepted.get(each, each) for each in state.key_values()]
+            return [world.accepted.get(each, each) for each in key_values(state)]
 
 
 def expect_no_mixture(world, store, history, clusters):

@@ -23,6 +23,7 @@ from quorate.ops.backup.verify import verify
 from quorate.proto import rpc_pb2 as pb
 from quorate.storage import schema
 from quorate.storage.bolt.page import Pages
+from tests.support.archive_state import key_values
 
 HISTORY = "0001-00000000000000aa"
 START_US = 1_800_000_000 * SECOND_US
@@ -95,7 +96,7 @@ class Uploader:
 def restored(store, revision=0, **target):
     archive = Archive(store)
     with state_at(archive, locate(archive, load_histories(store), Target(revision, **target))) as state:
-        return b"".join(key_value_fields(each)[4] for each in state.key_values()).decode()
+        return b"".join(key_value_fields(each)[4] for each in key_values(state)).decode()
 
 
 def problems(store):

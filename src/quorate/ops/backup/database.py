@@ -10,7 +10,7 @@ import mmap
 import os
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import compress
 from typing import IO, Final
@@ -199,16 +199,6 @@ def selected(batches: Iterable[Batch], flags: bytearray, rest: bytes = b"\1") ->
             keys, values = list(compress(keys, mask)), list(compress(values, mask))
         if keys:
             yield keys, values
-
-
-def key_values(records: Callable[[str], Iterable[Batch]], revision: int, scratch: Scratch) -> Iterator[bytes]:
-    """Iterate over the encoded mvccpb.KeyValue of each key that exists at a revision, in the order of revisions.
-
-    `records` iterates over the `key` bucket, and gets the name of the stage.
-    """
-    live = live_records(records("Indexing"), revision, scratch)
-    for _, values in selected(records("Reading keys"), live, rest=b"\0"):
-        yield from filter(None, values)  # a bumped revision has an empty record
 
 
 def with_progress(batches: Iterable[Batch], stage: str, size: int, progress: Progress) -> Iterator[Batch]:

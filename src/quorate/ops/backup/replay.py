@@ -20,7 +20,7 @@ from quorate.ops.backup.ancestry.descent import Descent
 from quorate.ops.backup.ancestry.overlap import Overlaps
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.catalog import ArchiveHistory
-from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, key_values, with_progress
+from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, with_progress
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named, parse_name, show_time
@@ -86,10 +86,6 @@ class State:
         yield from self.database.batches(schema.KEY)
         for place in self._places:
             yield marshal.loads(self._spool.read(place))
-
-    def key_values(self) -> Iterator[bytes]:
-        """Iterate over the encoded mvccpb.KeyValue of each key that exists at the point, in the order of revisions."""
-        return key_values(self.records, self.revision, self.archive.scratch)
 
     def replay(self) -> None:
         """Read the segments. Raises ArchiveError unless they reach the point."""

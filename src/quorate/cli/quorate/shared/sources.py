@@ -10,19 +10,19 @@ from typing import Final
 
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
-from quorate.cli.quorate.shared.archive import ProgressLine, database_in, explained, opened, target_of, warn
 from quorate.cli.shared.access import access_of
 from quorate.cli.shared.context import Context
-from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import load_histories
-from quorate.ops.backup.compressed import is_snapshot
-from quorate.ops.backup.objects import HISTORY
-from quorate.ops.backup.reading.scope import Scope
-from quorate.ops.backup.reading.snapshot_file import SnapshotFile, open_snapshot_file
-from quorate.ops.backup.reading.view import View, ViewAccess, open_point
-from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.target import locate
 from quorate.ops.probe.access import Access
+lazy from quorate.cli.quorate.shared.archive import ProgressLine, database_in, explained, opened, target_of, warn
+lazy from quorate.ops.backup.archive import Archive
+lazy from quorate.ops.backup.catalog import load_histories
+lazy from quorate.ops.backup.compressed import is_snapshot
+lazy from quorate.ops.backup.objects import HISTORY
+lazy from quorate.ops.backup.reading.scope import Scope
+lazy from quorate.ops.backup.reading.snapshot_file import SnapshotFile, open_snapshot_file
+lazy from quorate.ops.backup.reading.view import View, ViewAccess, open_point
+lazy from quorate.ops.backup.scratch import Scratch
+lazy from quorate.ops.backup.target import locate
 
 CLUSTER, FILE, ARCHIVE = "cluster", "file", "archive"
 POINT_FLAGS: Final = ("revision", "at")

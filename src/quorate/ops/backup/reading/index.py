@@ -38,7 +38,12 @@ class Index:
         self._sql = sqlite3.connect("", isolation_level=None)
         scratch.file().close()  # SQLite would not say what is wrong with the directory
         path = scratch.path.encode(errors="surrogateescape").decode(errors="replace").replace("'", "''")
-        for setting in (f"temp_store_directory = '{path}'", "journal_mode = OFF", "threads = 1", f"cache_size = -{CACHE_KIB}"):
+        for setting in (
+            f"temp_store_directory = '{path}'",
+            "journal_mode = OFF",
+            "threads = 1",
+            f"cache_size = -{CACHE_KIB}",
+        ):
             self._one(f"PRAGMA {setting}")
         self._one("CREATE TABLE records (key BLOB, size INTEGER, revision BLOB, record BLOB)")
 
