@@ -57,11 +57,11 @@ RUNBOOKS = {
             - Compare each member's database size with its quota.
               $ etcdctl alarm list
               $ etcdctl endpoint status --cluster -w table
-        """,
-        fix="""
-            - On upstream etcd, first find the keys whose history fills the database. A compaction deletes the evidence.
+            - On upstream etcd, find the keys whose history fills the database. A compaction deletes the evidence.
               $ etcdctl snapshot save snapshot.db
               $ quorate du --from=snapshot.db
+        """,
+        fix="""
             - Free space and disarm the alarm. Writes work again if this exits with status 0. "Reclaim space" has the
               details.
               $ quorate maintain
