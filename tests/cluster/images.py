@@ -28,6 +28,7 @@ mount --bind "$2" "$1/var/lib/containerd"
 printf 'version = 2\\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]' >"$1/run/config.toml"
 chroot "$1" containerd --config=/run/config.toml &
 trap 'kill $!; wait' EXIT
+until chroot "$1" ctr version >/dev/null; do kill -0 $!; sleep 0.2; done  # ctr does not retry a refused connection
 podman save --multi-image-archive "${@:3}" | chroot "$1" ctr --namespace=k8s.io images import -
 """
 
