@@ -33,7 +33,7 @@ install_backup_service() {
 check_backup_service() {
     agent_log --boot=-1 | grep "stopped backing up"
     agent_log --boot=-1 | grep "quorate-backup.service: Deactivated successfully"
-    wait_for_agent " backing up"
+    wait_for_agent $'\tbacking up'
     busybox wget -qO- http://127.0.0.1:2384/metrics | grep -x "quorate_backup_active 1"
     systemctl stop quorate-backup
     ARCHIVE=$BACKUPS . backup-restore.sh | grep "Restored revision 2 .* 1 key"
