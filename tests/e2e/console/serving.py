@@ -16,8 +16,8 @@ from tests.support.oracle import QUORATE, Member, environment, start_process
 from tests.support.waiting import until
 
 ON_DEMAND = (
-    "audit", "autopilot", "backups", "clients", "deleting", "diff", "download", "editor", "field", "help", "history",
-    "leases", "lists", "live", "member", "members", "review", "runbook", "signin", "space",
+    "audit", "autopilot", "backups", "clients", "deleting", "diff", "download", "editor", "field", "from", "help",
+    "history", "leases", "lists", "live", "member", "members", "review", "runbook", "signin", "space",
 )  # fmt: skip
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
 

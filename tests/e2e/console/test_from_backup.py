@@ -9,7 +9,7 @@ from quorate.client import BlockingClient
 from tests.e2e.backup.harness import fails
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
-from tests.e2e.console.pages import FITS, navigate, open_session, shows
+from tests.e2e.console.pages import FITS, TEXT, navigate, open_session, shows
 from tests.e2e.console.serving import console
 from tests.support.oracle import running
 
@@ -58,10 +58,12 @@ def test_api_answers_as_for_the_cluster_and_has_no_other_routes(backup) -> None:
 def test_pages_name_the_backup_and_offer_only_keys_and_space(backup, browser: Browser) -> None:
     with console("unix:none", f"--from={backup[0]}") as served:
         open_session(browser, served)
+        shows(browser, "Select a key")
         assert browser.run("[...document.querySelectorAll('nav a:not(.brand)')].map(a => a.text)") == ["Keys", "Space"]
         shows(browser, "You are viewing a backup", "nightly.db.gz at revision", where="document.body.innerText")
         navigate(browser, f"#/keys?key={POD}")
         shows(browser, "kind: Pod")
+        assert "Audit log" not in browser.run(TEXT)
         browser.click("Copy command")
         shows(browser, f"quorate export --from={backup[0]} --revision=", where="document.body.innerText")
         navigate(browser, "#/space")

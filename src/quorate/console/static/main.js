@@ -2,7 +2,6 @@
 
 import {
 	Refused,
-	count,
 	empty,
 	failure,
 	get,
@@ -30,9 +29,6 @@ const PAGES = {
 	audit: ["Audit", "M3.5 2h9v12h-9zM6 5.5h4M6 8h4M6 10.5h2"],
 };
 
-const BACKUP_PAGES = ["keys", "space"];
-const pages = () => (session.backup ? BACKUP_PAGES : Object.keys(PAGES));
-
 export const session = {};
 let page;
 let live; // that page keeps its list while another one is shown
@@ -42,7 +38,10 @@ let live; // that page keeps its list while another one is shown
 export function place() {
 	const [name, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
 	const pairs = query.matchAll(/(\w+)=([^&]*)/g);
-	return [pages().includes(name) ? name : pages()[0], Object.fromEntries([...pairs].map((pair) => pair.slice(1)))];
+	return [
+		Object.hasOwn(PAGES, name) ? name : Object.keys(PAGES)[0],
+		Object.fromEntries([...pairs].map((pair) => pair.slice(1))),
+	];
 }
 
 export function link(name, params = {}) {
@@ -73,11 +72,9 @@ async function show() {
 // -- Navigation bar
 
 function frame() {
-	const links = pages().map((name) => {
-		const [title, path] = PAGES[name];
-		return h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title);
-	});
-	const readOnly = session.backup ? "A backup cannot be changed" : "To change keys, run quorate console --write";
+	const links = Object.entries(PAGES).map(([name, [title, path]]) =>
+		h("a", { href: link(name) }, svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: path })), title),
+	);
 	document.body.replaceChildren(
 		h(
 			"nav",
@@ -91,8 +88,9 @@ function frame() {
 			),
 			h(
 				"div.foot",
-				!session.write && h("span.badge", { title: readOnly }, "read-only"),
-				h("span.account", !session.backup && account()),
+				!session.write &&
+					h("span.badge", { title: "To change keys, run quorate console --write" }, "read-only"),
+				h("span.account", account()),
 			),
 			h(
 				"div.foot",
@@ -100,18 +98,9 @@ function frame() {
 				h("button.icon", { title: "Keyboard shortcuts (?)", click: help }, "?"),
 			),
 		),
-		session.backup ? backupBanner(session.backup) : h("aside.outage", { role: "alert" }),
+		h("aside.outage", { role: "alert" }),
 		h("main", { tabindex: -1 }),
 		h("div.toast", { popover: "manual", role: "status" }),
-	);
-}
-
-function backupBanner({ name, revision, time, warnings }) {
-	const when = time ? ` (${new Date(time * 1000).toLocaleString()})` : "";
-	return h(
-		"aside.outage.backup",
-		h("p", h("b", "You are viewing a backup: "), h("code", name), ` at revision ${count(revision)}${when}.`),
-		warnings.map((text) => h("p", `Warning: ${text}`)),
 	);
 }
 
@@ -219,9 +208,8 @@ export function path(name, page) {
 
 // Upstream's etcdctl lacks some commands.
 export function commandLine(words) {
-	if (session.backup) return h("code", `quorate ${words.replace(/^\S+/, (name) => `${name} ${session.command}`)}`);
 	const program = /^(backup|blame|clients|doctor|du|history|slow|top)\b/.test(words) ? "quorate" : "etcdctl";
-	return h("code", `${session.command.replace("etcdctl", program)} ${words}`);
+	return h("code", session.line?.(words) ?? `${session.command.replace("etcdctl", program)} ${words}`);
 }
 
 function commandButton(command) {
@@ -274,7 +262,8 @@ async function start() {
 		return;
 	}
 	frame();
-	if (!session.backup) watchMembers();
+	if (session.backup) (await import("./from.js")).adapt(PAGES);
+	else watchMembers();
 	localStorage.user = session.user;
 	addEventListener("hashchange", show);
 	show();

@@ -47,14 +47,12 @@ class KeyValue extends HTMLElement {
 		const name = this.key ?? this.level;
 		const { at } = this.options;
 		const flags = !this.key ? "--prefix --keys-only " : at ? `--rev=${Number(at)} ` : "";
-		const exported = `export ${!this.key ? "--prefix " : at ? `--revision=${Number(at)} ` : ""}${quoted(name)}`;
 		const title = [h("a.back", { href: "#/keys" }, "← Keys"), path(name, "keys")];
 		return head(
 			title,
-			() => (session.backup ? exported : `get ${flags}${quoted(name)}`),
+			() => `get ${flags}${quoted(name)}`,
 			tools,
-			!session.backup &&
-				h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
+			h("a.button", { href: link("audit", { key: name, prefix: !this.key && 1 }) }, "Audit log"),
 		);
 	}
 
@@ -143,7 +141,7 @@ class KeyValue extends HTMLElement {
 			h(
 				"div.row",
 				h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"),
-				!session.backup && h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
+				h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
 				found.count > 0 && h("button", { click: () => download(this.level) }, "Download"),
 				session.write && h("button", { click: () => create(this.level) }, "New key"),
 			),
