@@ -1,9 +1,9 @@
 // Adapts the shell to `quorate console --from`, which shows a backup instead of a cluster.
 
-import { count, h } from "./dom.js";
+import { count, h, stylesheet } from "./dom.js";
 import { session } from "./main.js";
 
-document.head.append(h("link", { rel: "stylesheet", href: "from.css" }));
+await stylesheet("from.css");
 
 export function adapt(pages) {
 	const { name, revision, time, warnings } = session.backup;

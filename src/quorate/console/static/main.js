@@ -31,7 +31,7 @@ const PAGES = {
 
 export const session = {};
 let page;
-let live; // that page keeps its list while another one is shown
+let live; // that page keeps its list while hidden
 
 // -- Routing: #/page?name=value&...
 
@@ -113,14 +113,14 @@ function toggleTheme() {
 
 const help = async () => (await import("./help.js")).help();
 
-// -- The banner about members that are down
+// -- Outage banner
 
 async function watchMembers() {
 	await request("outage", { quiet: true }).catch(() => showOutage({ down: [] }));
 	setTimeout(watchMembers, 5000);
 }
 
-// When the banner changes, the event "outage" tells the page to read its data again.
+// When the banner changes, the event "outage" makes the page reload.
 function showOutage(found) {
 	const { down, quorum_lost: lost, advice, silent } = found;
 	if (JSON.stringify(session.outage) === JSON.stringify(found)) return;
@@ -180,7 +180,7 @@ addEventListener("refused", ({ detail }) => {
 	else if (detail.answer.login) signIn("The cluster no longer accepts your password. Sign in again.");
 });
 
-// Another tab signed in, and all tabs share the session.
+// Another tab signed in; all tabs share the session.
 addEventListener("storage", ({ key }) => {
 	if (key === "user" || key === "signedIn") switchUser();
 });
@@ -215,7 +215,7 @@ export function commandLine(words) {
 function commandButton(command) {
 	const copy = async () => {
 		const code = commandLine(command());
-		// If copying is denied, the text can still be selected.
+		// If copying fails, the text can be selected.
 		const copied = await navigator.clipboard?.writeText(code.textContent).then(
 			() => "Copied ",
 			() => "",
@@ -253,7 +253,7 @@ async function start() {
 	try {
 		if (key) {
 			history.replaceState(null, "", "/");
-			// Any website can link here with a forged key.
+			// Any site can link here with a forged key.
 			if ((await fetch("api/session", { headers: { "x-console-key": key } })).ok) localStorage.entry = key;
 		}
 		Object.assign(session, await get("session"));
