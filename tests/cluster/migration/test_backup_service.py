@@ -158,5 +158,5 @@ def test_static_pod_backs_up_through_failures_and_its_backup_restores_the_cluste
         sh("kubectl create configmap after-the-restore")
         assert int(admin.wait_for_backup()[-1]) > 1_000_000_000
         assert "OK: the archive restores" in admin.run('quorate backup verify "$ARCHIVE" --identity=backup.key')
-        # The kubelets must read the restored state before they publish the pods again.
-        until(lambda: sh("sleep 2; kubectl -n kube-system get pods").count("quorate-backup-master") == 3, 180)
+        # After a restore, the kubelets can take minutes to publish the pods again.
+        until(lambda: sh("sleep 2; kubectl -n kube-system get pods").count("quorate-backup-master") == 3, 600)
