@@ -316,3 +316,47 @@ def test_rotation_that_is_interrupted_at_any_rename_completes(
         if not was_killed:
             break
     assert limit >= 4
+
+
+@pytest.mark.parametrize("command", [("renew",), ("rotate-ca", "start")])
+def test_certificates_of_kubernetes_are_left_alone_if_those_of_etcd_are_elsewhere(command) -> None:
+    Path("pki").mkdir()
+    foreign("pki/apiserver.crt", "CN=kube-apiserver", foreign("pki/ca.crt", "CN=kubernetes"), [SERVER])
+    assert "no certificates in pki" in refusal(*command)
+
+
+@pytest.mark.parametrize(("copied", "error"), [("pki/m1", "is a copy of"), ("pki/ca", "has a CA's key")])
+def test_renewal_of_everything_refuses_to_overwrite_a_backup(copied: str, error: str) -> None:
+    certs("m1")
+    shutil.copytree(copied, f"{copied}.bak")
+    assert error in refusal("renew")
+    assert "renewed" in certs("renew", "m1")
+
+
+def test_naming_a_member_always_creates_new_keys() -> None:
+    certs("m1")
+    shutil.copy("pki/m1/client.pem", "pki/ca/revoked.pem")
+    Path("pki/m1/server-key.pem").unlink()
+    assert "Warning" not in certs("m1")
+    assert load("pki/m1/client.pem").public_key() != load("pki/ca/revoked.pem").public_key()
+    KeyPair(Path("pki/m1/server.pem").read_bytes(), Path("pki/m1/server-key.pem").read_bytes())
+
+
+def test_printed_steps_of_a_rotation_name_the_directory() -> None:
+    certs("--dir=my pki", "m1")
+    assert "rotate-ca start --dir='my pki'" in refusal("rotate-ca", "reissue", "--dir=my pki")
+    assert certs("rotate-ca", "start", "--dir=my pki").endswith("rotate-ca reissue --dir='my pki'\n")
+
+
+def test_revoked_certificate_is_not_renewed() -> None:
+    certs("m1")
+    certs("--client-only", "app")
+    Path("pki/ca/crl.cnf").write_text("[ca]\ndefault_ca=crl\n[crl]\ndatabase=pki/ca/index.txt\ndefault_md=sha256\n")
+    Path("pki/ca/index.txt").touch()
+    revoke = (
+        "openssl ca -config pki/ca/crl.cnf -cert pki/ca/ca.pem -keyfile pki/ca/ca-key.pem -revoke pki/app/client.pem"
+    )
+    subprocess.run(revoke.split(), check=True, capture_output=True)
+    assert "pki/app/client.pem is revoked" in refusal("renew")
+    certs("rotate-ca", "start")
+    assert "pki/app/client.pem is revoked" in refusal("rotate-ca", "reissue")

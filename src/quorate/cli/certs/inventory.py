@@ -4,6 +4,7 @@ Files are recognized by their content, so the layouts of cfssl, kubeadm and open
 the CAs in the directory itself or in its folder `ca` sign. In kubeadm's /etc/kubernetes/pki, only etcd's files count.
 """
 
+import re
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,6 +21,8 @@ from quorate.tls import TlsError
 from quorate.tls.pem import KeyPair, PrivateKey, malformed_blocks
 
 API_SERVER_CLIENT: Final = "apiserver-etcd-client.crt"
+_KUBERNETES: Final = frozenset({"apiserver.crt", "front-proxy-ca.crt", "sa.pub"})
+_REVOKED: Final = re.compile(rb"^R\t[^\t]*\t[^\t]*\t([0-9A-F]+)\t", re.MULTILINE)
 _SUFFIXES: Final = (".pem", ".crt", ".cert", ".cer", ".ca")
 
 
@@ -89,14 +92,12 @@ class Inventory:
         self.problems: dict[Path, str] = {}
         self.files: list[CertFile] = []
         entries = self._entries(home) if home.exists() else []
-        paths = [path for folder in entries if folder.is_dir() for path in self._entries(folder)]
         names = {path.name for path in entries}
-        if (home / "etcd/ca.crt").exists() and names & {API_SERVER_CLIENT, "apiserver.crt", "front-proxy-ca.crt"}:
-            self.ca_folders = [home / "etcd"]
-            paths = [home / API_SERVER_CLIENT, *paths]
+        if names & _KUBERNETES or (API_SERVER_CLIENT in names and (home / "etcd/ca.crt").exists()):
+            self.ca_folders, entries = [home / "etcd"], [home / API_SERVER_CLIENT, home / "etcd"]
         else:
             self.ca_folders = [home / "ca", home]
-            paths = [*entries, *paths]
+        paths = [*entries, *[path for folder in entries if folder.is_dir() for path in self._entries(folder)]]
         seen = set()
         for path in sorted(paths, key=lambda path: (path.is_symlink(), path.parent not in self.ca_folders)):
             if path.suffix in _SUFFIXES and path.is_file() and path.resolve() not in seen:
@@ -137,6 +138,12 @@ class Inventory:
     def issuer(self, leaf: CertFile) -> tuple[CertFile, x509.Certificate] | None:
         """Return the CA that signed a certificate, if it is one of `cas`, and its file."""
         return next(((file, ca) for file in self.cas for ca in file.certs if is_issued_by(leaf.cert, ca)), None)
+
+    @cached_property
+    def revoked(self) -> set[int]:
+        """The serial numbers that `openssl ca -revoke` has recorded in a CA's folder."""
+        records = [path.read_bytes() for folder in self.ca_folders if (path := folder / "index.txt").is_file()]
+        return {int(serial, 16) for serial in _REVOKED.findall(b"\n".join(records))}
 
     def has_own_key(self, leaf: CertFile) -> bool:
         """Return whether a certificate's key is beside it, and can be replaced without breaking another certificate."""

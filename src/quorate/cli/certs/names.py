@@ -16,7 +16,7 @@ _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _COMMANDS: Final = {
     "list": "ls show get view print info inspect describe status check check-expiration verify validate expiry",
     "renew": "all update refresh reissue extend",
-    "rotate-ca": "rotate start finish",
+    "rotate-ca": "rotate ca-rotate start finish",
     "--help": "help version create create-ca create-node create-client generate gen issue init new add sign delete "
     "remove rm revoke",
 }

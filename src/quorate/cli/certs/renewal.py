@@ -72,13 +72,15 @@ class Plan:
             return _KUBEADM_LIFETIME
         return apparent
 
-    def add(self, path: Path, profile: Profile, ca: Authority, earlier: CertFile | None) -> x509.Certificate:
-        """Sign a certificate, for a new key unless the earlier key is kept elsewhere or shared. Raises CertsError."""
+    def add(
+        self, path: Path, profile: Profile, ca: Authority, earlier: CertFile | None, keeps_key: bool = False
+    ) -> x509.Certificate:
+        """Sign a certificate, for a new key or the earlier one. Raises CertsError."""
         public: CertificatePublicKeyTypes
-        embedded = _EMBEDDED_KEY.search(earlier.content) if earlier else None
-        if earlier and (embedded or not self.found.has_own_key(earlier)):
+        embedded = _EMBEDDED_KEY.search(earlier.content) if earlier and keeps_key else None
+        if earlier and keeps_key:
             public = earlier.cert.public_key()
-            self.warnings.append(f"{path} keeps its key, which is not in a file of its own beside it")
+            self.warnings.append(f"{path} keeps its key, which is shared, encrypted or not in a file of its own")
         else:
             key, key_path = new_key(profile.key_type), (earlier and earlier.key_path) or usual_key_path(path)
             previous = key_path.read_bytes() if key_path.exists() else b""
@@ -96,7 +98,11 @@ class Plan:
         return cert
 
     def renew(self, leaf: CertFile, ca: Authority) -> Row:
-        return Row("renewed", leaf.path, self.add(leaf.path, self.profile(leaf), ca, leaf))
+        """Sign a certificate again, for a new key if the earlier one can be replaced. Raises CertsError."""
+        if leaf.cert.serial_number in self.found.revoked:
+            raise CertsError(f"{leaf.path} is revoked; nothing was changed. Move it out of {self.found.home}")
+        keeps_key = bool(_EMBEDDED_KEY.search(leaf.content)) or not self.found.has_own_key(leaf)
+        return Row("renewed", leaf.path, self.add(leaf.path, self.profile(leaf), ca, leaf, keeps_key))
 
 
 def _chain(earlier: CertFile | None, ca: x509.Certificate) -> list[x509.Certificate]:
@@ -142,7 +148,21 @@ def _chosen(found: Inventory, names: Sequence[str]) -> list[CertFile]:
         )
     if not found.leaves:
         raise CertsError(f"{found.home} holds only CAs: `quorate certs rotate-ca` replaces them")
+    if not chosen:
+        _refuse_copies(found)
     return [leaf for leaf in found.leaves if not chosen or chosen & names_of(leaf.path)]
+
+
+def _refuse_copies(found: Inventory) -> None:
+    """Raise CertsError if a folder looks like a backup, whose keys a renewal of everything would replace."""
+    advice = f"nothing was changed. If it is a backup, move it out of {found.home}. Otherwise name what to renew"
+    for ca in found.bundles:
+        if ca.key_path and ca not in found.cas:
+            raise CertsError(f"{ca.path.parent} has a CA's key; {advice}")
+    first: dict[x509.Certificate, Path] = {}
+    for leaf in found.leaves:
+        if (other := first.setdefault(leaf.cert, leaf.path)).parent != leaf.path.parent:
+            raise CertsError(f"{leaf.path} is a copy of {other}; {advice}")
 
 
 def _authority(found: Inventory, leaf: CertFile) -> Authority:

@@ -7,6 +7,7 @@ its key to a file such as ca.pem.retired-1a2b3c4d, which is never deleted. `fini
 
 import re
 import secrets
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -37,19 +38,18 @@ from quorate.cli.framework.program import Context
 from quorate.tls import TlsError
 from quorate.tls.pem import KeyPair
 
+_NEXT: Final = {"start": "reissue", "reissue": "finish"}
 _ADVICE: Final = {
     "start": """\
 Install the CA files on all members and clients. Restart upstream etcd members
 one at a time, and clients that do not reload CAs. If other machines have the
 CA's key too, as with kubeadm, copy the .rotation file to them before you run
 this step there. Otherwise each machine gets a different CA.
-Next: quorate certs rotate-ca reissue
 """,
     "reissue": """\
 Install the certificates and keys on all members and clients. Restart clients
 that do not reload them. Certificates of the old CAs that are not in this
 directory stop working after the next step, so replace them too.
-Next: quorate certs rotate-ca finish
 """,
     "finish": """\
 Install the CA files on all members and clients. Restart upstream etcd members
@@ -85,7 +85,8 @@ def run(context: Context) -> None:
             plan.warnings.append("--ca-expiry has no effect, because the new CAs already exist")
         rows = {"start": _start, "reissue": _reissue, "finish": _finish}[step](plan, cas)
     done = "" if rows else "This step was already done.\n\n"
-    context.print(rows_report(rows, plan.warnings, done + _ADVICE[step], wanted.wants_json))
+    following = f"Next: {_command(_NEXT[step], wanted.home)}\n" if step in _NEXT else ""
+    context.print(rows_report(rows, plan.warnings, done + _ADVICE[step] + following, wanted.wants_json))
 
 
 def _authorities(found: Inventory) -> list[Authority]:
@@ -139,7 +140,7 @@ def _begin(ca: Authority, wanted: Options) -> Rotation:
 def _start(plan: Plan, cas: Sequence[Authority]) -> list[Row]:
     recorded = [_recorded(ca) for ca in cas]
     if any(each and each.is_switched for each in recorded):
-        raise _wrong_order("the previous rotation is past this step, and not finished", "finish")
+        raise _wrong_order(plan.found, "the previous rotation is past this step, and not finished", "finish")
     rotations = [each or _begin(ca, plan.wanted) for ca, each in zip(cas, recorded, strict=True)]
     rows = [Row("new CA", record_path(each.new.file), each.new.cert) for each in rotations if each not in recorded]
     for file in plan.found.bundles:
@@ -163,7 +164,7 @@ def _copies(ca: x509.Certificate, file: CertFile) -> list[x509.Certificate]:
 def _reissue(plan: Plan, cas: Sequence[Authority]) -> list[Row]:
     rotations = [each for ca in cas if (each := _recorded(ca))]
     if len(rotations) < len(cas):
-        raise _wrong_order("the new CAs do not exist yet", "start")
+        raise _wrong_order(plan.found, "the new CAs do not exist yet", "start")
     _require_trust(plan.found, rotations)
     rows = [plan.renew(leaf, each.new) for leaf, each in _of_old_cas(plan.found, rotations)]
     for each in rotations:
@@ -178,7 +179,7 @@ def _require_trust(found: Inventory, rotations: Sequence[Rotation]) -> None:
             if any(each.is_switched for each in rotations):
                 source = rotations[0].current.file.path.parent
                 raise CertsError(f"{file.path} lacks the new CA; nothing was changed. Replace it with that in {source}")
-            raise _wrong_order(f"{file.path} lacks the new CA", "start")
+            raise _wrong_order(found, f"{file.path} lacks the new CA", "start")
 
 
 def _of_old_cas(found: Inventory, rotations: Sequence[Rotation]) -> list[tuple[CertFile, Rotation]]:
@@ -201,9 +202,9 @@ def _switch(rotation: Rotation) -> None:
 def _finish(plan: Plan, cas: Sequence[Authority]) -> list[Row]:
     rotations = [each for ca in cas if (each := _recorded(ca))]
     if not rotations and not any(any(ca.file.path.parent.glob(f"{ca.file.path.name}.retired-*")) for ca in cas):
-        raise _wrong_order("no rotation has been started", "start")
+        raise _wrong_order(plan.found, "no rotation has been started", "start")
     if not all(each.is_switched for each in rotations) or _of_old_cas(plan.found, rotations):
-        raise _wrong_order("the old CAs are still in use", "reissue")
+        raise _wrong_order(plan.found, "the old CAs are still in use", "reissue")
     _require_trust(plan.found, rotations)
     rows = []
     for file in plan.found.bundles:
@@ -217,5 +218,9 @@ def _finish(plan: Plan, cas: Sequence[Authority]) -> list[Row]:
     return rows
 
 
-def _wrong_order(reason: str, step: str) -> CertsError:
-    return CertsError(f"{reason}; nothing was changed. First run `quorate certs rotate-ca {step}`")
+def _wrong_order(found: Inventory, reason: str, step: str) -> CertsError:
+    return CertsError(f"{reason}; nothing was changed. First run `{_command(step, found.home)}`")
+
+
+def _command(step: str, home: Path) -> str:
+    return f"quorate certs rotate-ca {step}" + ("" if home == Path("pki") else f" --dir={shlex.quote(str(home))}")
