@@ -13,6 +13,7 @@ from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.records import Head
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.target import Target, locate
 from tests.sim.archive.ledger import DAY, MINUTE, SECOND
@@ -156,6 +157,15 @@ def test_separate_agent_takes_over_without_a_gap(world, fault):
     world.wait(2 * TAKEOVER)
     expect_only_uploader(world, world.process)
     assert world.ledger.restorable(world.store) >= set(range(first, world.cluster.revision + 1))
+
+
+@pytest.mark.tier("ci")
+def test_separate_agent_takes_over_from_one_that_reports_a_failure(world, monkeypatch):
+    active, other = start_separate(world, 2)
+    writer = active.agent._writer.head.writer
+    monkeypatch.setattr(Head, "failing", lambda head: ["failed to take a snapshot"] * (head.writer == writer))
+    world.wait(3 * TAKEOVER)
+    assert world.uploaders() == [other]
 
 
 @pytest.mark.tier("ci")

@@ -5,7 +5,7 @@ writer is backing up its cluster, and takes over when that ends. The leader play
 connected to any member. Agents that do not share an archive never see each other, so each keeps a complete one.
 
 A changing head is not enough to stand by, because it may be a copy's. The agent's own cluster must have that head's
-changes, and the head must keep up with the cluster.
+changes, and the head must keep up with the cluster, and report no failure.
 """
 
 import asyncio
@@ -76,9 +76,7 @@ class SeparateStandby(Standby):
             except ArchiveError:
                 continue  # the uploads report it
             for head in others.values():
-                if not head.snapshot or not await self._is_backing_up(
-                    writer.history, head, seen.get(head.writer, head)
-                ):
+                if not await self._is_backing_up(writer.history, head, seen.get(head.writer, head)):
                     continue
                 changes[head.writer] += 1
                 if changes[head.writer] >= changes_to_yield(own, head) + seniority:
@@ -93,7 +91,8 @@ class SeparateStandby(Standby):
 
     async def _is_backing_up(self, history: str, head: Head, before: Head) -> bool:
         """Return whether a head has advanced with this agent's cluster. Without an answer, that is not known."""
-        if head.stopped or (head.revision, head.seen_us) == (before.revision, before.seen_us):
+        is_working = head.snapshot and not (head.stopped or head.failing() or head.verify_error)
+        if not is_working or (head.revision, head.seen_us) == (before.revision, before.seen_us):
             return False
         keeps_up = head.revision > before.revision or head.revision >= self._revision
         try:
