@@ -121,7 +121,8 @@ def _plan_successor(view: View, request: Request) -> Plan:
     missing = f"{request.target} is not a member; the members are {labels(view.nodes)}"
     successor = replace(request, target=request.name, name="")
     node = find_target(view, successor)
-    if node is None and (not request.urls or not all(each.healthy for each in view.voters())):
+    is_whole = all(each.healthy for each in view.voters())
+    if node is None and not (request.urls and is_whole):
         raise RepairError(
             f"{missing}. If it has already been removed, continue with `quorate member add {request.name} "
             f"--peer-urls={','.join(request.urls) or 'URL'}`"
@@ -129,6 +130,8 @@ def _plan_successor(view: View, request: Request) -> Plan:
     if node is not None and node.member.name and request.urls not in ((), node.urls):
         raise RepairError(f"{missing}. {request.name} has the peer URL {','.join(node.urls)}")
     plan = make_plan(view, successor)
+    if plan.is_done and not is_whole:
+        raise RepairError(f"{missing}. {request.name} is already a member")
     if plan.remove is not None and plan.remove.member.name:
         raise RepairError(f"{missing}. To replace {request.name}, give that name as the argument")
     if node is None:
