@@ -16,6 +16,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.backup.harness import backing_up, fails, files_in, quorate, succeeds, undo
+from tests.support import in_process
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 
@@ -117,7 +118,7 @@ def test_du_leads_from_an_upstream_cluster_to_the_key_with_the_history(tmp_path:
         for _ in range(33):
             client.put("/svc/status/blob", "b" * 100_000)
         client.delete("/svc/status/blob")
-        assert "quorate du --from=snapshot.db" in succeeds("du", live)
+        until(lambda: "quorate du --from=snapshot.db" in succeeds("du", live))  # etcd's size follows its next commit
         findings = quorate("doctor", live, "-w", "json").stdout
         assert 0 < findings.index("quorate du --from=snapshot.db") < findings.index("quorate maintain")
         assert member.etcdctl("snapshot", "save", str(file)).returncode == 0
@@ -137,3 +138,15 @@ def test_wrong_sources_are_explained(backups, words: list[str], tmp_path: Path) 
     assert "is in use" in fails(*words, f"--from={backups[0].data_dir}/member/snap/db", NO_CLUSTER)
     assert "work directory" in fails(*words, f"--from={tmp_path}/snapshot.db", f"--work-dir={tmp_path}/none")
     assert "only together with --from" in fails(*words, "--identity=key")
+
+
+@pytest.mark.parametrize("source", ["~/archive", "~/snapshot.db", "file:{}/archive"])
+def test_source_may_begin_with_a_tilde_or_a_file_scheme(backups, source: str) -> None:
+    folder = backups[1]
+    done = in_process.quorate("export", "/kept", f"--from={source.format(folder)}", env={"HOME": str(folder)})
+    assert "from the first snapshot" in done.stdout, done.stderr
+
+
+def test_small_snapshot_needs_no_work_directory(backups, tmp_path: Path) -> None:
+    words = ("export", "--all-keys", f"--from={backups[1]}/snapshot.db")
+    assert succeeds(*words, f"--work-dir={tmp_path}/missing") == succeeds(*words)

@@ -34,7 +34,7 @@ def source_kind(context: Context, needs_source: tuple[str, ...] = ()) -> str:
 
     `needs_source` are the command's own flags that do not apply to a cluster.
     """
-    path = context.text("from")
+    path = _path(context)
     if "from" not in context.changed:
         _refuse(context, ("identity", "history", *needs_source), "applies only together with --from")
         return CLUSTER
@@ -46,7 +46,7 @@ def source_kind(context: Context, needs_source: tuple[str, ...] = ()) -> str:
         _refuse_snapshot_folder(path)
         return ARCHIVE
     if not os.path.exists(path):
-        if "://" in path:
+        if ":/" in path:
             return ARCHIVE
         raise ExitError(ERROR, clean(f"{path}: no such snapshot file or archive"))
     if not os.path.isfile(path):
@@ -56,6 +56,10 @@ def source_kind(context: Context, needs_source: tuple[str, ...] = ()) -> str:
     )
     _refuse(context, ("identity", "history"), f"applies only to a backup archive, but {path} is a file")
     return FILE
+
+
+def _path(context: Context) -> str:
+    return os.path.expanduser(context.text("from"))  # a shell does not expand the ~ of --from=~/backups
 
 
 def _refuse(context: Context, names: tuple[str, ...], why: str) -> None:
@@ -84,7 +88,7 @@ def _refuse_snapshot_folder(path: str) -> None:
 @contextmanager
 def opened_source(context: Context, revision: int = 0) -> Iterator[SnapshotFile | Archive | None]:
     """Open the source, and show progress. Errors become ExitError. A file ends at `revision`, unless that is 0."""
-    kind, path, progress = source_kind(context), context.text("from"), ProgressLine()
+    kind, path, progress = source_kind(context), _path(context), ProgressLine()
     with explained(), ExitStack() as stack:
         stack.callback(progress.clear)
         if kind == FILE:

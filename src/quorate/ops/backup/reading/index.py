@@ -4,6 +4,7 @@ This index is in a temporary SQLite database, so that memory does not grow with 
 as it creates them. Values stay in the mapped database, except for those of an archive's segments.
 """
 
+import os
 import sqlite3
 from collections.abc import Iterable, Iterator
 from itertools import repeat
@@ -36,14 +37,13 @@ class Index:
         self._database = database
         self._scratch = scratch
         self._sql = sqlite3.connect("", isolation_level=None)
-        scratch.file().close()  # SQLite would not say what is wrong with the directory
-        path = scratch.path.encode(errors="surrogateescape").decode(errors="replace").replace("'", "''")
-        for setting in (
-            f"temp_store_directory = '{path}'",
-            "journal_mode = OFF",
-            "threads = 1",
-            f"cache_size = -{CACHE_KIB}",
-        ):
+        if len(database.pages.view) <= CACHE_KIB << 10 and not os.access(scratch.path, os.W_OK):
+            place = "temp_store = MEMORY"
+        else:
+            scratch.file().close()  # SQLite would not say what is wrong with the directory
+            path = scratch.path.encode(errors="surrogateescape").decode(errors="replace").replace("'", "''")
+            place = f"temp_store_directory = '{path}'"
+        for setting in (place, "journal_mode = OFF", "threads = 1", f"cache_size = -{CACHE_KIB}"):
             self._one(f"PRAGMA {setting}")
         self._one("CREATE TABLE records (key BLOB, size INTEGER, revision BLOB, record BLOB)")
 
