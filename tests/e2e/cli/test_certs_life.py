@@ -325,12 +325,19 @@ def test_certificates_of_kubernetes_are_left_alone_if_those_of_etcd_are_elsewher
     assert "no certificates in pki" in refusal(*command)
 
 
-@pytest.mark.parametrize(("copied", "error"), [("pki/m1", "is a copy of"), ("pki/ca", "has a CA's key")])
+@pytest.mark.parametrize(("copied", "error"), [("pki/m1", "is a copy of"), ("pki/ca", "a CA's key")])
 def test_renewal_of_everything_refuses_to_overwrite_a_backup(copied: str, error: str) -> None:
     certs("m1")
     shutil.copytree(copied, f"{copied}.bak")
-    assert error in refusal("renew")
     assert "renewed" in certs("renew", "m1")
+    assert error in refusal("renew")
+    assert error in refusal("rotate-ca", "start")
+
+
+def test_cas_are_kept_beside_files_of_kubernetes() -> None:
+    certs("m1")
+    Path("pki/sa.pub").touch()
+    assert "CA, kept" in certs("m2")
 
 
 def test_naming_a_member_always_creates_new_keys() -> None:

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from quorate.cli.certs import CertsError
-from quorate.cli.certs.signing import certs_pem, extension, hosts_of, is_ca, is_issued_by, parse_certs
+from quorate.cli.certs.signing import certs_pem, common_name, extension, hosts_of, is_ca, is_issued_by, parse_certs
 from quorate.tls import TlsError
 from quorate.tls.pem import KeyPair, PrivateKey, malformed_blocks
 
@@ -93,7 +93,9 @@ class Inventory:
         self.files: list[CertFile] = []
         entries = self._entries(home) if home.exists() else []
         names = {path.name for path in entries}
-        if names & _KUBERNETES or (API_SERVER_CLIENT in names and (home / "etcd/ca.crt").exists()):
+        if names & _KUBERNETES and (home / "ca").is_dir():
+            self.ca_folders, entries = [home / "ca"], [each for each in entries if each.is_dir()]
+        elif names & _KUBERNETES or (API_SERVER_CLIENT in names and (home / "etcd/ca.crt").exists()):
             self.ca_folders, entries = [home / "etcd"], [home / API_SERVER_CLIENT, home / "etcd"]
         else:
             self.ca_folders = [home / "ca", home]
@@ -134,6 +136,18 @@ class Inventory:
         if not self.files:
             nothing = f"no certificates in {self.home}: set --dir to the directory that holds them"
             raise CertsError(next(iter(self.problems.values()), nothing))
+
+    def refuse_backups(self) -> None:
+        """Raise CertsError if a folder looks like a backup, whose keys a command for all files would replace."""
+        advice = f"nothing was changed. Move it out of {self.home}"
+        for ca in self.bundles:
+            if ca.key_path and ca not in self.cas:
+                raise CertsError(f"{ca.path.parent} has a CA's key, so it may be a backup; {advice}")
+        subjects = {leaf.path: leaf.cert.subject for leaf in self.leaves if leaf.kind != "client"}
+        for path, subject in subjects.items():
+            original = self.home / common_name(subject) / path.name
+            if original != path and subjects.get(original) == subject:
+                raise CertsError(f"{path.parent} is a copy of {original.parent}; {advice}")
 
     def issuer(self, leaf: CertFile) -> tuple[CertFile, x509.Certificate] | None:
         """Return the CA that signed a certificate, if it is one of `cas`, and its file."""

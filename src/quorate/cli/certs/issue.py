@@ -96,6 +96,8 @@ class Issuer:
         key = new_key(key_type := wanted.key_type or KEY_TYPE)
         profile = new_profile(_subject(name), "ca", key_type, wanted.ca_expiry or lifetime(CA_EXPIRY))
         cert, path = sign(profile, key.public_key(), None, key), self.layout.path(wanted.home / "ca", purpose)
+        if path.exists() or usual_key_path(path).exists():
+            raise CertsError(f"{path} exists, but cannot be used as a CA; nothing was changed")
         plan.files += [File(usual_key_path(path), key_pem(key), is_secret=True), File(path, certs_pem([cert]))]
         self.authorities[purpose] = Authority(CertFile(path, certs_pem([cert]), [cert]), cert, key)
         for unused in (Path("ca.pem"), Path("ca.crt")):

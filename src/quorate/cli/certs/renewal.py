@@ -149,20 +149,8 @@ def _chosen(found: Inventory, names: Sequence[str]) -> list[CertFile]:
     if not found.leaves:
         raise CertsError(f"{found.home} holds only CAs: `quorate certs rotate-ca` replaces them")
     if not chosen:
-        _refuse_copies(found)
+        found.refuse_backups()
     return [leaf for leaf in found.leaves if not chosen or chosen & names_of(leaf.path)]
-
-
-def _refuse_copies(found: Inventory) -> None:
-    """Raise CertsError if a folder looks like a backup, whose keys a renewal of everything would replace."""
-    advice = f"nothing was changed. If it is a backup, move it out of {found.home}. Otherwise name what to renew"
-    for ca in found.bundles:
-        if ca.key_path and ca not in found.cas:
-            raise CertsError(f"{ca.path.parent} has a CA's key; {advice}")
-    first: dict[x509.Certificate, Path] = {}
-    for leaf in found.leaves:
-        if (other := first.setdefault(leaf.cert, leaf.path)).parent != leaf.path.parent:
-            raise CertsError(f"{leaf.path} is a copy of {other}; {advice}")
 
 
 def _authority(found: Inventory, leaf: CertFile) -> Authority:

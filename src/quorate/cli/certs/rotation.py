@@ -106,6 +106,7 @@ def _authorities(found: Inventory) -> list[Authority]:
                 raise CertsError(f"{file.path} has a copy of a CA's key: move that key out of {found.home}")
         if ca.cert.issuer != ca.cert.subject:
             raise CertsError(f"{ca.file.path} is an intermediate CA: get its successor from the CA that signed it")
+    found.refuse_backups()
     return cas
 
 
