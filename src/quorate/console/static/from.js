@@ -1,11 +1,10 @@
 // Adapts the shell to `quorate console --from`, which shows a backup instead of a cluster.
 
 import { count, h, stylesheet } from "./dom.js";
-import { session } from "./main.js";
 
 await stylesheet("from.css");
 
-export function adapt(pages) {
+export function adapt(pages, session) {
 	const { name, revision, time, warnings } = session.backup;
 	for (const page of Object.keys(pages).filter((page) => !["keys", "space"].includes(page))) {
 		delete pages[page];

@@ -120,7 +120,7 @@ async function watchMembers() {
 	setTimeout(watchMembers, 5000);
 }
 
-// When the banner changes, the event "outage" makes the page reload.
+// A change of the banner fires the event "outage".
 function showOutage(found) {
 	const { down, quorum_lost: lost, advice, silent } = found;
 	if (JSON.stringify(session.outage) === JSON.stringify(found)) return;
@@ -262,7 +262,7 @@ async function start() {
 		return;
 	}
 	frame();
-	if (session.backup) (await import("./from.js")).adapt(PAGES);
+	if (session.backup) (await import("./from.js")).adapt(PAGES, session);
 	else watchMembers();
 	localStorage.user = session.user;
 	addEventListener("hashchange", show);
