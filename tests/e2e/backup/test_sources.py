@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from compression import zstd
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -136,7 +137,7 @@ def test_wrong_sources_are_explained(backups, words: list[str], tmp_path: Path) 
     assert listed == [f"  --from={tmp_path}/snapshot.{kind}" for kind in ("zip", "db")]
     assert "not an etcd snapshot" in fails(*words, f"--from={tmp_path}/dump.gz", NO_CLUSTER)
     assert "is in use" in fails(*words, f"--from={backups[0].data_dir}/member/snap/db", NO_CLUSTER)
-    assert "work directory" in fails(*words, f"--from={tmp_path}/snapshot.db", f"--work-dir={tmp_path}/none")
+    assert "work directory" in fails(*words, f"--from={backups[1]}/snapshot.gz", f"--work-dir={tmp_path}/none")
     assert "only together with --from" in fails(*words, "--identity=key")
 
 
@@ -150,3 +151,11 @@ def test_source_may_begin_with_a_tilde_or_a_file_scheme(backups, source: str) ->
 def test_small_snapshot_needs_no_work_directory(backups, tmp_path: Path) -> None:
     words = ("export", "--all-keys", f"--from={backups[1]}/snapshot.db")
     assert succeeds(*words, f"--work-dir={tmp_path}/missing") == succeeds(*words)
+
+
+@pytest.mark.parametrize("name", ["snapshot.db", "snapshot.gz"])
+def test_work_directory_is_not_filled(backups, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorate.ops.backup.reading.index.CACHE_KIB", 1 if name == "snapshot.db" else 1 << 20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    done = in_process.quorate("du", f"--from={backups[1] / name}")
+    assert (done.returncode, "has 1.0 kB free" in done.stderr) == (1, True), done.stderr

@@ -58,7 +58,7 @@ EXPIRED: Final = "expired"
 MISSING: Final = "missing"
 ACKNOWLEDGED: Final = "acknowledged"
 GAP_REASONS: Final = {
-    COMPACTED: "the cluster compacted them before an agent had read them",
+    COMPACTED: "the cluster compacted them, or the first of them, before an agent had read them",
     EXPIRED: "the retention policy keeps only snapshots from that time",
     MISSING: "objects are missing from the archive",
     ACKNOWLEDGED: "a snapshot was lost, which somebody has acknowledged",

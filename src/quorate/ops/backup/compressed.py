@@ -11,7 +11,7 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import IO, Final
 lazy from compression import zstd
 
@@ -62,7 +62,7 @@ class SnapshotDisk(OsDisk):
 
     def _decompress(self, path: str) -> IO[bytes] | None:
         """Return a temporary file with the decompressed content, or None if the file is not compressed."""
-        with open(path, "rb") as source, _content(path, source) as reader:
+        with open(path, "rb") as source, _content(path, source) as reader, ExitStack() as on_failure:
             _refuse_archive(path, chunk := reader.read(HEAD_BYTES))
             if reader is source:
                 return None
@@ -70,11 +70,15 @@ class SnapshotDisk(OsDisk):
                 raise BackupError(f"{path} is compressed, but its content is not an etcd snapshot or database")
             try:
                 target = self._scratch.file() if self._scratch else tempfile.TemporaryFile()  # noqa: SIM115
+                on_failure.callback(_discard, target)
                 while chunk:
                     target.write(chunk)
+                    if self._scratch:
+                        self._scratch.keep_reserve(target.tell())
                     self._progress("Decompressing", source.tell(), os.fstat(source.fileno()).st_size)
                     chunk = reader.read(COPY_BYTES)
                 target.flush()
+                on_failure.pop_all()
             except gzip.BadGzipFile:
                 raise
             except OSError as error:
@@ -85,6 +89,11 @@ class SnapshotDisk(OsDisk):
                     "set TMPDIR to a writable directory with enough space for the decompressed snapshot"
                 ) from None
         return target
+
+
+def _discard(file: IO[bytes]) -> None:
+    with suppress(OSError):  # closing tries the failed write again
+        file.close()
 
 
 def is_snapshot(path: str) -> bool:

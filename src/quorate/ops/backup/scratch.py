@@ -45,6 +45,10 @@ class Scratch:
                 f"the work directory {self.path} has {human_bytes(free)} free, and {human_bytes(needed)} are needed"
             )
 
+    def keep_reserve(self, used: int) -> None:
+        """Like `require`, while writing a file of unknown size, which has `used` bytes so far."""
+        self.require(min(used, RESERVE_BYTES) // 2)
+
     def failure(self, error: OSError) -> ArchiveError:
         """Return the error to report if a temporary file could not be written."""
         return ArchiveError(f"failed to write a temporary file in the work directory {self.path}: {reason_of(error)}")

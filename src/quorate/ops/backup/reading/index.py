@@ -18,6 +18,7 @@ from quorate.ops.backup.scratch import Scratch
 from quorate.storage import schema
 
 CACHE_KIB: Final = 16 << 10  # also the memory for sorting
+_ENTRY_BYTES: Final = 32  # of the index, besides the key; sorting writes each entry once more
 NO_END: Final = b"\0"
 
 Row = tuple[bytes, bytes, int]
@@ -55,6 +56,7 @@ class Index:
         """Index the records up to a revision. Those that follow the database's are copied."""
         end, stored_end = revision_key(revision + 1, 0), revision_key(self._database.revision + 1, 0)
         self._one("BEGIN")
+        used = 0
         for revisions, records in batches:
             # The sqlite3 module binds a bytearray and a number several times faster than bytes and None.
             copies = records if revisions[0] >= stored_end else repeat(0)
@@ -68,6 +70,10 @@ class Index:
                 self._sql.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
             except sqlite3.OperationalError as error:
                 raise self._failure(error) from None
+            if (used := self._one("PRAGMA page_count")[0] * self._one("PRAGMA page_size")[0]) > CACHE_KIB << 10:
+                self._scratch.keep_reserve(used)
+        if used > CACHE_KIB << 10:
+            self._scratch.require(2 * self._one("SELECT sum(length(key) + ?) FROM records", _ENTRY_BYTES)[0])
         self._one("CREATE INDEX by_key ON records (key, revision, size)")
         self._one("COMMIT")
 
