@@ -119,10 +119,10 @@ def test_du_leads_from_an_upstream_cluster_to_the_key_with_the_history(tmp_path:
         for _ in range(33):
             client.put("/svc/status/blob", "b" * 100_000)
         client.delete("/svc/status/blob")
-        until(lambda: "quorate du --from=snapshot.db" in succeeds("du", live))  # etcd's size follows its next commit
+        assert member.etcdctl("snapshot", "save", str(file)).returncode == 0  # commits, so the sizes are final
+        assert "quorate du --from=snapshot.db" in succeeds("du", live)
         findings = quorate("doctor", live, "-w", "json").stdout
         assert 0 < findings.index("quorate du --from=snapshot.db") < findings.index("quorate maintain")
-        assert member.etcdctl("snapshot", "save", str(file)).returncode == 0
     history = {"key": "/svc/status/blob", "history": 33 * 100_016 + 16, "revisions": 34}
     assert report("du", f"--from={file}")["most_history"] == [history]
     assert succeeds("du", f"--from={file}").endswith("3.3 MB         34  /svc/status/blob\n")
