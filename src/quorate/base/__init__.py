@@ -6,6 +6,6 @@
 - Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment), `comparison`
   (whether members have the same data).
 - Network: `addresses`, `urls`, `dns` with `resolv_conf`, `http_proxy`, `tls_errors`.
-- Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`, `backup_status`.
+- Settings and metrics: `flag` (declares a setting), `small_file`, `start_error`, `histogram`, `backup_status`.
 - Logging: `throttle`, `bugs` (the record of an internal error), `child_bugs` (the same in a child process).
 """

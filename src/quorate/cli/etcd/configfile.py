@@ -15,6 +15,7 @@ lazy from difflib import get_close_matches
 
 from quorate.base.flag import Flag
 from quorate.base.gotext import FlagValueError, quote
+from quorate.base.small_file import read_small_file
 from quorate.cli.etcd.flags import FLAGS, OLD_NAMES, REMOVED, parser_of, stops_start, takes_units
 from quorate.cli.etcd.goyaml import Node, Scalar, YamlError, load
 from quorate.cli.etcd.values import Ignored, SettingError
@@ -79,8 +80,7 @@ def read_config_file(path: str) -> tuple[dict[str, object], set[str]]:
     prints that error without a log line.
     """
     try:
-        with open(path, "rb") as file:
-            document = load(file.read())
+        document = load(read_small_file(path))
     except OSError as error:
         raise SettingError(path_error("open", path, error)) from None
     except YamlError as error:

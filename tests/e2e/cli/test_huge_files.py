@@ -1,0 +1,16 @@
+"""A huge file that is given as a configuration or a certificate is refused without being read whole."""
+
+import pytest
+
+from quorate.base.small_file import MAX_BYTES
+from tests.support.oracle import QUORATE_ETCDCTL, quorate_command, run
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("flag", ["--config-file", "--cacert"])
+def test_file_beyond_the_limit_is_refused(flag, tmp_path):
+    with open(tmp_path / "huge", "wb") as file:
+        file.truncate(MAX_BYTES + 1)
+    command = quorate_command() if flag == "--config-file" else [*QUORATE_ETCDCTL, "--endpoints=unix:none", "get", "k"]
+    done = run(*command, f"{flag}={tmp_path}/huge")
+    assert (done.returncode != 0, "huge: the file is larger than 64 " in done.stderr) == (True, True), done.stderr
