@@ -1,5 +1,7 @@
 """Errors, lease IDs and bytes, as etcd's programs print them."""
 
+lazy from binascii import hexlify
+
 from quorate import errors
 from quorate.errors import RpcError
 lazy from quorate.wire import grpc
@@ -21,4 +23,6 @@ def lease_id(number: int) -> str:
 
 def hexed(data: bytes) -> bytes:
     """Return bytes as --hex shows them."""
-    return b"".join([b"\\x%02x" % byte for byte in data])
+    digits, shown = hexlify(data), bytearray(b"\\x00") * len(data)
+    shown[2::4], shown[3::4] = digits[::2], digits[1::2]
+    return bytes(shown)

@@ -8,7 +8,6 @@ from quorate.cli.etcdctl.printers import ALARMS, Printer, write
 from quorate.cli.shared.formats import lease_id
 
 PERMISSIONS = ("READ", "WRITE", "READWRITE")
-KEY_VALUE = "Key CreateRevision ModRevision Version Value Lease"
 HEADER_ONLY = (
     "revoke", "role-add", "role-delete", "role-grant", "role-revoke", "user-add", "user-passwd", "user-grant",
     "user-revoke", "user-delete",
@@ -31,6 +30,15 @@ class FieldsPrinter(Printer):
         revision = " Revision" if answer.header.revision > 0 else ""
         return self.fields(answer.header, f"ClusterID MemberID{revision} RaftTerm")
 
+    def pair(self, kv: Any, prefix: str = "") -> list[str]:
+        """Return the lines of a KeyValue as one text. `fields` would take most of the time of a long list."""
+        return [
+            f'"{prefix}Key" : {quote(kv.key)}\n"{prefix}CreateRevision" : {kv.create_revision}\n'
+            f'"{prefix}ModRevision" : {kv.mod_revision}\n"{prefix}Version" : {kv.version}\n'
+            f'"{prefix}Value" : {quote(kv.value)}\n'
+            f'"{prefix}Lease" : {lease_id(kv.lease) if self.hexadecimal else kv.lease}'
+        ]
+
     def fields(self, message: Any, names: str, prefix: str = "") -> list[str]:
         """Return one line per named field, or per item of a list. Names match protobuf's, ignoring case and "_"."""
         known = {field.name.replace("_", "").lower(): field.name for field in message.DESCRIPTOR.fields}
@@ -52,16 +60,16 @@ class FieldsPrinter(Printer):
 
 
 def _get(out: FieldsPrinter, answer: Any) -> list[str]:
-    pairs = [line for kv in answer.kvs for line in out.fields(kv, KEY_VALUE)]
+    pairs = [line for kv in answer.kvs for line in out.pair(kv)]
     return [*pairs, *out.fields(answer, "More Count")]
 
 
 def _put(out: FieldsPrinter, answer: Any) -> list[str]:
-    return out.fields(answer.prev_kv, KEY_VALUE, "Prev") if answer.HasField("prev_kv") else []
+    return out.pair(answer.prev_kv, "Prev") if answer.HasField("prev_kv") else []
 
 
 def _delete(out: FieldsPrinter, answer: Any) -> list[str]:
-    before = [line for kv in answer.prev_kvs for line in out.fields(kv, KEY_VALUE, "Prev")]
+    before = [line for kv in answer.prev_kvs for line in out.pair(kv, "Prev")]
     return [*out.fields(answer, "Deleted"), *before]
 
 
@@ -80,7 +88,7 @@ def _watch(out: FieldsPrinter, answer: Any) -> list[str]:
     lines = []
     for event in answer.events:
         lines += [f'"Type" : {"DELETE" if event.type else "PUT"}', *_put(out, event)]
-        lines += out.fields(event.kv, KEY_VALUE)
+        lines += out.pair(event.kv)
     return lines
 
 

@@ -49,15 +49,48 @@ def plain(value: Any) -> str:
     return str(value).lower()
 
 
-def _watch(answer: Any) -> Any:
-    return {
-        "Header": message(answer.header),
-        "Events": [message(event) for event in answer.events] or None,
+def _pair(kv: Any) -> str:
+    """Like `message` for a KeyValue, as text. Reflection would take most of the time of a long list."""
+    key, create, mod, version, value, lease = (
+        kv.key,
+        kv.create_revision,
+        kv.mod_revision,
+        kv.version,
+        kv.value,
+        kv.lease,
+    )
+    fields = (
+        (f',"key":"{b2a_base64(key, newline=False).decode()}"' if key else "")
+        + (f',"create_revision":{create}' if create else "")
+        + (f',"mod_revision":{mod}' if mod else "")
+        + (f',"version":{version}' if version else "")
+        + (f',"value":"{b2a_base64(value, newline=False).decode()}"' if value else "")
+        + (f',"lease":{lease}' if lease else "")
+    )
+    return f"{{{fields[1:]}}}"
+
+
+def _range(answer: Any) -> str:
+    pairs = f',"kvs":[{",".join(map(_pair, answer.kvs))}]' if answer.kvs else ""
+    end = (',"more":true' if answer.more else "") + (f',"count":{answer.count}' if answer.count else "")
+    return f'{{"header":{to_json(message(answer.header))}{pairs}{end}}}'
+
+
+def _event(event: Any) -> str:
+    kind = f'"type":{event.type},' if event.type else ""
+    previous = f',"prev_kv":{_pair(event.prev_kv)}' if event.HasField("prev_kv") else ""
+    return f'{{{kind}"kv":{_pair(event.kv)}{previous}}}'
+
+
+def _watch(answer: Any) -> str:
+    events = f"[{','.join(map(_event, answer.events))}]" if answer.events else "null"
+    end = {
         "CompactRevision": answer.compact_revision,
         "Canceled": answer.canceled,
         "Created": answer.created,
         "CancelReason": answer.cancel_reason,
     }
+    return f'{{"Header":{to_json(message(answer.header))},"Events":{events},{to_json(end)[1:]}'
 
 
 def _time_to_live(answer: Any) -> Any:
@@ -75,7 +108,6 @@ def _endpoints(name: str) -> Callable[[Any], Any]:
 
 
 KINDS: dict[str, Callable[[Any], Any]] = {
-    "watch": _watch,
     "grant": lambda answer: {**message(answer.header), "ID": answer.ID, "TTL": answer.TTL, "Error": answer.error},
     "keep-alive": lambda answer: {**message(answer.header), "ID": answer.ID, "TTL": answer.TTL},
     "time-to-live": _time_to_live,
@@ -109,6 +141,8 @@ class JsonPrinter(Printer):
             text = _hex_members(answer)
         elif isinstance(answer, SimpleNamespace):
             text = plain(answer)
+        elif kind in ("get", "watch"):
+            text = (_range if kind == "get" else _watch)(answer)
         else:
             text = to_json(KINDS[kind](answer) if kind in KINDS else message(answer))
         write(text.encode() + b"\n")
