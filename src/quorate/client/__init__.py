@@ -1,7 +1,7 @@
 """A client for Quorate and upstream etcd: `Client` for asyncio, `BlockingClient` for threads.
 
 Reading order:
-- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `scan`, `errors`.
+- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `scan` with `paging`, `errors`.
 - Long-lived objects: `watch`, `lease`, `mirror`, `recipes` with `queueing`, `caller` and `termination`, `snapshot`.
 - Calls: `method` and `methods` (the RPCs), `policy` (failover and retry rules), `channel` (connections and logins),
   `retry` (idempotent operations), `tracing`.

@@ -17,6 +17,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from quorate.client import Client, CompactedError, EtcdError, KeyValue, PermissionDeniedError
+from quorate.client.paging import Ranges
 from quorate.client.ranges import span
 from quorate.console import audit, browse, change, clients, denial, download, leases, versions
 from quorate.console import users as accounts
@@ -43,7 +44,6 @@ from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks.text import as_dict
-from quorate.ops.keys.paging import Ranges
 from quorate.ops.keys.times import times_of
 from quorate.ops.keys.writer import Keys
 from quorate.proto.kv_pb2 import Event

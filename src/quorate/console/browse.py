@@ -22,10 +22,11 @@ from typing import Any
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.client.ops import range_request
+from quorate.client.paging import Ranges
 from quorate.client.ranges import prefix_end, span
 from quorate.console.urls import quote_key
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER, OUT_OF_RANGE, TOO_MANY_OPS
-from quorate.ops.keys.paging import Pager, Ranges
+from quorate.ops.keys.paging import Pager
 from quorate.ops.probe.members import agrees
 from quorate.proto import rpc_pb2 as pb
 

@@ -11,9 +11,10 @@ from dataclasses import dataclass, field
 
 from quorate.client import Client, CompactedError, EtcdError, KeyValue, PermissionDeniedError
 from quorate.client.ops import mod_revision
+from quorate.client.paging import Ranges
 from quorate.console.past import Past
 from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE
-from quorate.ops.keys.paging import MOST, Pager, Ranges
+from quorate.ops.keys.paging import MOST, Pager
 from quorate.ops.keys.writer import CHANGED, LEASE_ENDED, NAMED_KEYS, RECREATE, TOO_LARGE, Keys, Step, Writer
 from quorate.proto import rpc_pb2 as pb
 

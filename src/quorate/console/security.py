@@ -32,12 +32,12 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
+from quorate.client.paging import Ranges
 from quorate.console.browse import QueryStrategy
 from quorate.console.change import Deletion
 from quorate.console.fallback import Fallback
 from quorate.console.health import Health
 from quorate.errors import FAILED_PRECONDITION, PERMISSION_DENIED
-from quorate.ops.keys.paging import Ranges
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import asks_for_users
 

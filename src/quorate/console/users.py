@@ -6,11 +6,11 @@ from contextlib import suppress
 from typing import Any
 
 from quorate.client import Client, EtcdError
+from quorate.client.paging import Ranges
 from quorate.client.ranges import prefix_end
 from quorate.console.browse import joined
 from quorate.console.urls import range_json
 from quorate.errors import USER_NOT_FOUND
-from quorate.ops.keys.paging import Ranges
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import asks_for_users
 from quorate.proto.auth_pb2 import Permission

@@ -13,7 +13,7 @@ from quorate import errors
 from quorate.cli.etcdctl.mirror import Mirror, Side
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.framework.program import ExitError
-from quorate.client import BlockingClient, methods, ops, scan
+from quorate.client import BlockingClient, methods, ops, paging
 from quorate.client.policy import client_limits
 from tests.compat.etcdctl.auth import invalidate_tokens, member_with_auth
 from tests.compat.etcdctl.comparison import Job, Setup
@@ -321,7 +321,7 @@ def test_restore_of_the_source_is_noticed(target: Cluster, tmp_path: Path, flags
 
 
 def test_copy_continues_after_a_compaction(source: Cluster, target: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scan, "FIRST_PAGE_KEYS", 2)
+    monkeypatch.setattr(paging, "FIRST_PAGE_KEYS", 2)
     source.write({"app/a": "1", "app/b": "1", "app/c": "1"})
     written = []
 

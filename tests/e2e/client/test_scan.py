@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate.client import BlockingClient, Client, CompactedError, RestoredError, ops, scan
+from quorate.client import BlockingClient, Client, CompactedError, RestoredError, ops, paging
 
 
 def test_scan_returns_the_state_at_its_first_page_or_raises(member):
@@ -34,8 +34,8 @@ def test_scan_raises_if_the_next_page_is_from_another_cluster(member):
 
 
 def test_scan_takes_smaller_pages_of_large_values(member, monkeypatch):
-    monkeypatch.setattr(scan, "PAGE_BYTES", 3500)
-    monkeypatch.setattr(scan, "FIRST_PAGE_KEYS", 1)
+    monkeypatch.setattr(paging, "PAGE_BYTES", 3500)
+    monkeypatch.setattr(paging, "FIRST_PAGE_KEYS", 1)
 
     async def page_sizes():
         async with Client(member.endpoint) as client:
@@ -49,7 +49,7 @@ def test_scan_takes_smaller_pages_of_large_values(member, monkeypatch):
 
 
 def test_mirror_loads_a_prefix_that_exceeds_the_response_limit(member, monkeypatch):
-    monkeypatch.setattr(scan, "PAGE_BYTES", 20_000)
+    monkeypatch.setattr(paging, "PAGE_BYTES", 20_000)
     with BlockingClient(member.endpoint, max_receive_bytes=30_000) as client:
         expected = {b"paged/%d" % number: bytes(1000) for number in range(50)}
         client.txn([], [ops.put(key, value) for key, value in expected.items()])

@@ -27,9 +27,9 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.client.errors import RestoredError
 from quorate.client.method import Message, Method
+from quorate.client.paging import Pages
 from quorate.client.policy import backoff_s
 from quorate.client.ranges import span
-from quorate.client.scan import Pages
 from quorate.client.watch import SeenCluster
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
@@ -129,10 +129,10 @@ class Side:
 
     def scan(self, revision: int, keys_only: bool = False) -> Iterator[KeyValue]:
         """Yield the keys in order. With revision 0, each page is read at the latest revision."""
-        pages = Pages(pb.RangeRequest(key=self.start, range_end=self.end, limit=PAGE_KEYS, keys_only=keys_only))
-        while pages.more:
-            pages.request.revision = revision
-            yield from pages.take(self.call(methods.RANGE, pages.request))
+        pages, options = Pages([(self.start, self.end)], revision, PAGE_KEYS), pb.RangeRequest(keys_only=keys_only)
+        while pages.rest:
+            pages.revision = revision
+            yield from pages.take(self.call(methods.RANGE, pages.request(options)))
 
     def write(self, ops: list[pb.RequestOp]) -> None:
         self.call(methods.TXN, pb.TxnRequest(success=ops))

@@ -16,10 +16,11 @@ from itertools import batched
 
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
+from quorate.client.paging import Ranges
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNIMPLEMENTED
 from quorate.ops.keys.indexed import IndexedClient
-from quorate.ops.keys.paging import MOST, Pager, Ranges
+from quorate.ops.keys.paging import MOST, Pager
 from quorate.proto import LEVEL_NAME_MAX, insight_pb2, rpc_pb2
 
 LEVELS_MAX = 100_000  # levels tracked separately; keys under further levels count toward their parent
