@@ -141,8 +141,10 @@ class JsonPrinter(Printer):
             text = _hex_members(answer)
         elif isinstance(answer, SimpleNamespace):
             text = plain(answer)
-        elif kind in ("get", "watch"):
-            text = (_range if kind == "get" else _watch)(answer)
+        elif kind == "watch":
+            text = _watch(answer)
+        elif kind in KINDS:
+            text = to_json(KINDS[kind](answer))
         else:
-            text = to_json(KINDS[kind](answer) if kind in KINDS else message(answer))
+            text = _range(answer) if answer.DESCRIPTOR.name == "RangeResponse" else to_json(message(answer))
         write(text.encode() + b"\n")
