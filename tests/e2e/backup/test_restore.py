@@ -321,7 +321,7 @@ def test_two_concurrent_agents_write_a_restorable_archive(kind, tmp_path):
                 agent.settle()
                 agent.stop(signal.SIGKILL)
         expected = content_of_cluster(client)
-    assert len({each.writer for each in first.history().segments()}) == 2
+    assert len({each.writer for each in first.history().segments()}) in (2, 3)  # a takeover adds a writer
     assert "OK" in succeeds("backup", "verify", path)
     restore(open_archive(path), tmp_path / "out.db")
     assert content_of_file(tmp_path / "out.db") == expected

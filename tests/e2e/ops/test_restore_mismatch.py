@@ -14,7 +14,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
-CAUSE = "The members were restored from different files, with different programs"
+CAUSE = "the members were restored from different files, with different programs"
 
 
 def test_log_and_doctor_name_different_files_and_programs_until_the_member_is_restored_again(tmp_path: Path) -> None:
