@@ -35,7 +35,8 @@ class Pages:
 
     def request(self, options: pb.RangeRequest) -> pb.RangeRequest:
         """Return the request for the next page, with the other fields of `options`."""
-        request = pb.RangeRequest.FromString(options.SerializeToString())
+        request = pb.RangeRequest()
+        request.CopyFrom(options)
         (request.key, request.range_end), request.limit, request.revision = self.rest[0], self.limit, self.revision
         return request
 

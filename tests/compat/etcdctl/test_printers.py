@@ -53,4 +53,4 @@ def test_pairs_are_printed_as_by_reflection() -> None:
         for fast, each in ((_range, answer), (_event, event)):
             assert fast(each) == json.dumps(message(each), separators=(",", ":"))
         printer, names = FieldsPrinter(rng.random() < 0.5), "Key CreateRevision ModRevision Version Value Lease"
-        assert printer.pair(event.kv, "Prev") == ["\n".join(printer.fields(event.kv, names, "Prev"))]
+        assert printer.pair(event.kv, "Prev") == "\n".join(printer.fields(event.kv, names, "Prev"))

@@ -155,7 +155,7 @@ def test_small_snapshot_needs_no_work_directory(backups, tmp_path: Path) -> None
 
 @pytest.mark.parametrize("name", ["snapshot.db", "snapshot.gz"])
 def test_work_directory_is_not_filled(backups, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorate.ops.backup.reading.index.CACHE_KIB", 1 if name == "snapshot.db" else 1 << 20)
+    monkeypatch.setattr("quorate.ops.backup.reading.index.CACHE_BYTES", 1 << 10 if name == "snapshot.db" else 1 << 30)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
     done = in_process.quorate("du", f"--from={backups[1] / name}")
     assert (done.returncode, "has 1.0 kB free" in done.stderr) == (1, True), done.stderr

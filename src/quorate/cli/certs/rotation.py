@@ -7,7 +7,6 @@ its key to a file such as ca.pem.retired-1a2b3c4d, which is never deleted. `fini
 
 import re
 import secrets
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -17,6 +16,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
+from quorate.base.shell import shell_word
 from quorate.cli.certs import CertsError
 from quorate.cli.certs.files import File, locked, write
 from quorate.cli.certs.inventory import Authority, CertFile, Inventory, parse_file
@@ -224,4 +224,4 @@ def _wrong_order(found: Inventory, reason: str, step: str) -> CertsError:
 
 
 def _command(step: str, home: Path) -> str:
-    return f"quorate certs rotate-ca {step}" + ("" if home == Path("pki") else f" --dir={shlex.quote(str(home))}")
+    return f"quorate certs rotate-ca {step}" + ("" if home == Path("pki") else f" --dir={shell_word(str(home))}")

@@ -30,14 +30,14 @@ class FieldsPrinter(Printer):
         revision = " Revision" if answer.header.revision > 0 else ""
         return self.fields(answer.header, f"ClusterID MemberID{revision} RaftTerm")
 
-    def pair(self, kv: Any, prefix: str = "") -> list[str]:
+    def pair(self, kv: Any, prefix: str = "") -> str:
         """Return the lines of a KeyValue as one text. `fields` would take most of the time of a long list."""
-        return [
+        return (
             f'"{prefix}Key" : {quote(kv.key)}\n"{prefix}CreateRevision" : {kv.create_revision}\n'
             f'"{prefix}ModRevision" : {kv.mod_revision}\n"{prefix}Version" : {kv.version}\n'
             f'"{prefix}Value" : {quote(kv.value)}\n'
             f'"{prefix}Lease" : {lease_id(kv.lease) if self.hexadecimal else kv.lease}'
-        ]
+        )
 
     def fields(self, message: Any, names: str, prefix: str = "") -> list[str]:
         """Return one line per named field, or per item of a list. Names match protobuf's, ignoring case and "_"."""
@@ -60,16 +60,15 @@ class FieldsPrinter(Printer):
 
 
 def _get(out: FieldsPrinter, answer: Any) -> list[str]:
-    pairs = [line for kv in answer.kvs for line in out.pair(kv)]
-    return [*pairs, *out.fields(answer, "More Count")]
+    return [*map(out.pair, answer.kvs), *out.fields(answer, "More Count")]
 
 
 def _put(out: FieldsPrinter, answer: Any) -> list[str]:
-    return out.pair(answer.prev_kv, "Prev") if answer.HasField("prev_kv") else []
+    return [out.pair(answer.prev_kv, "Prev")] if answer.HasField("prev_kv") else []
 
 
 def _delete(out: FieldsPrinter, answer: Any) -> list[str]:
-    before = [line for kv in answer.prev_kvs for line in out.pair(kv, "Prev")]
+    before = [out.pair(kv, "Prev") for kv in answer.prev_kvs]
     return [*out.fields(answer, "Deleted"), *before]
 
 
@@ -87,8 +86,7 @@ def _txn(out: FieldsPrinter, answer: Any) -> list[str]:
 def _watch(out: FieldsPrinter, answer: Any) -> list[str]:
     lines = []
     for event in answer.events:
-        lines += [f'"Type" : {"DELETE" if event.type else "PUT"}', *_put(out, event)]
-        lines += out.pair(event.kv)
+        lines += [f'"Type" : {"DELETE" if event.type else "PUT"}', *_put(out, event), out.pair(event.kv)]
     return lines
 
 

@@ -13,9 +13,13 @@ from quorate.cli.etcdctl.printers import Printer, write
 from quorate.proto.fields import is_repeated
 
 
+def _base64(data: bytes) -> str:
+    return b2a_base64(data, newline=False).decode()
+
+
 def _value(value: Any) -> Any:
     if isinstance(value, bytes):
-        return b2a_base64(value, newline=False).decode()
+        return _base64(value)
     return value if isinstance(value, int | str) else message(value)
 
 
@@ -51,21 +55,13 @@ def plain(value: Any) -> str:
 
 def _pair(kv: Any) -> str:
     """Like `message` for a KeyValue, as text. Reflection would take most of the time of a long list."""
-    key, create, mod, version, value, lease = (
-        kv.key,
-        kv.create_revision,
-        kv.mod_revision,
-        kv.version,
-        kv.value,
-        kv.lease,
-    )
     fields = (
-        (f',"key":"{b2a_base64(key, newline=False).decode()}"' if key else "")
-        + (f',"create_revision":{create}' if create else "")
-        + (f',"mod_revision":{mod}' if mod else "")
-        + (f',"version":{version}' if version else "")
-        + (f',"value":"{b2a_base64(value, newline=False).decode()}"' if value else "")
-        + (f',"lease":{lease}' if lease else "")
+        (f',"key":"{_base64(key)}"' if (key := kv.key) else "")
+        + (f',"create_revision":{create}' if (create := kv.create_revision) else "")
+        + (f',"mod_revision":{mod}' if (mod := kv.mod_revision) else "")
+        + (f',"version":{version}' if (version := kv.version) else "")
+        + (f',"value":"{_base64(value)}"' if (value := kv.value) else "")
+        + (f',"lease":{lease}' if (lease := kv.lease) else "")
     )
     return f"{{{fields[1:]}}}"
 

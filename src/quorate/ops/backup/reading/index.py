@@ -17,7 +17,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.scratch import Scratch
 from quorate.storage import schema
 
-CACHE_KIB: Final = 16 << 10  # also the memory for sorting
+CACHE_BYTES: Final = 16 << 20  # also the memory for sorting
 _ENTRY_BYTES: Final = 32  # of the index, besides the key; sorting writes each entry once more
 NO_END: Final = b"\0"
 
@@ -38,13 +38,13 @@ class Index:
         self._database = database
         self._scratch = scratch
         self._sql = sqlite3.connect("", isolation_level=None)
-        if len(database.pages.view) <= CACHE_KIB << 10 and not os.access(scratch.path, os.W_OK):
+        if len(database.pages.view) <= CACHE_BYTES and not os.access(scratch.path, os.W_OK):
             place = "temp_store = MEMORY"
         else:
             scratch.file().close()  # SQLite would not say what is wrong with the directory
             path = scratch.path.encode(errors="surrogateescape").decode(errors="replace").replace("'", "''")
             place = f"temp_store_directory = '{path}'"
-        for setting in (place, "journal_mode = OFF", "threads = 1", f"cache_size = -{CACHE_KIB}"):
+        for setting in (place, "journal_mode = OFF", "threads = 1", f"cache_size = -{CACHE_BYTES >> 10}"):
             self._one(f"PRAGMA {setting}")
         self._one("CREATE TABLE records (key BLOB, size INTEGER, revision BLOB, record BLOB)")
 
@@ -56,7 +56,7 @@ class Index:
         """Index the records up to a revision. Those that follow the database's are copied."""
         end, stored_end = revision_key(revision + 1, 0), revision_key(self._database.revision + 1, 0)
         self._one("BEGIN")
-        used = 0
+        used, page_size = 0, self._one("PRAGMA page_size")[0]
         for revisions, records in batches:
             # The sqlite3 module binds a bytearray and a number several times faster than bytes and None.
             copies = records if revisions[0] >= stored_end else repeat(0)
@@ -70,9 +70,9 @@ class Index:
                 self._sql.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
             except sqlite3.OperationalError as error:
                 raise self._failure(error) from None
-            if (used := self._one("PRAGMA page_count")[0] * self._one("PRAGMA page_size")[0]) > CACHE_KIB << 10:
+            if (used := self._one("PRAGMA page_count")[0] * page_size) > CACHE_BYTES:
                 self._scratch.keep_reserve(used)
-        if used > CACHE_KIB << 10:
+        if used > CACHE_BYTES:
             self._scratch.require(2 * self._one("SELECT sum(length(key) + ?) FROM records", _ENTRY_BYTES)[0])
         self._one("CREATE INDEX by_key ON records (key, revision, size)")
         self._one("COMMIT")
