@@ -352,13 +352,13 @@ ARCHIVE: Final = (
         "test-restore-adopts-damage",
         "A test restore that differs from the cluster passes.",
         ArchiveSeeds(2),
-        (Edit(MAINTENANCE, "if is_comparable and ", "if False and "),),
+        (Edit(MAINTENANCE, "if found != job.hash", "if False"),),
     ),
     Fault(
         "snapshot-adopts-damage",
         "A scheduled snapshot is not compared with the objects before it.",
         ArchiveSeeds(2),
-        (Edit(MAINTENANCE, "hash_kv(old, compacted, scratch) == hash_kv(new, compacted, scratch)", "True"),),
+        (Edit(MAINTENANCE, "expected == hash_kv(new.records, new.revision, compacted, scratch)", "True"),),
     ),
     Fault(
         "unreadable-predecessor-adopts-damage",

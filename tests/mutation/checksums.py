@@ -144,11 +144,11 @@ CHECKSUMS: Final = (
     # -- Tools
     one_edit(
         "archived-snapshot-unverified", "The backup agent archives a snapshot with damaged pages.",
-        _tool_test("agent_does_not_archive"), "ops/backup/agent/snapshots.py", "database.verify()", "pass",
+        _tool_test("agent_does_not_archive"), "ops/backup/agent/snapshots.py", "database.verify(scratch)", "pass",
     ),
     one_edit(
         "restored-snapshot-unverified", "An archived snapshot with damaged pages passes as intact.",
-        _tool_test("earlier_agent"), "ops/backup/replay.py", "database.verify()", "pass",
+        _tool_test("earlier_agent"), "ops/backup/replay.py", "database.verify(scratch)", "pass",
     ),
     one_edit(
         "defrag-blesses-structure", "An offline defragmentation gives checksums to a page with a wrong structure.",

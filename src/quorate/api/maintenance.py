@@ -16,6 +16,7 @@ from quorate.auth.needs import CHECKS_REQUEST, NEEDS_ROOT, NEEDS_USER
 from quorate.errors import RpcError
 from quorate.membership.version import parse_downgrade_target
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.pacing import PACED_HEADER
 from quorate.server.core import Server
 from quorate.server.logs.prototext import loggable
 from quorate.server.shared.entry import ALARM
@@ -121,7 +122,7 @@ class MaintenanceService:
             call.complete(self._server.header(rev) + response.SerializeToString())
 
         try:
-            self._server.store.hash_by_rev(asked, call.guarded(done), call)
+            self._server.store.hash_by_rev(asked, call.guarded(done), call, call.metadata(PACED_HEADER) is None)
         except RpcError as error:
             call.fail(error)
 

@@ -3,6 +3,7 @@
 from quorate.client.method import Method
 from quorate.proto import insight_pb2
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.pacing import PACED_HEADER
 
 _KV, _LEASE, _CLUSTER, _MAINTENANCE, _AUTH = [
     f"/etcdserverpb.{name}/" for name in ("KV", "Lease", "Cluster", "Maintenance", "Auth")
@@ -40,6 +41,7 @@ ALARM_LIST = Method(_MAINTENANCE + "Alarm", pb.AlarmResponse.FromString, read=Tr
 STATUS = Method(_MAINTENANCE + "Status", pb.StatusResponse.FromString, read=True)
 DEFRAGMENT = Method(_MAINTENANCE + "Defragment", pb.DefragmentResponse.FromString)
 HASH_KV = Method(_MAINTENANCE + "HashKV", pb.HashKVResponse.FromString, read=True)
+PACED_HASH_KV = Method(HASH_KV.path.decode(), HASH_KV.decode, read=True, metadata=((PACED_HEADER, b"true"),))
 SNAPSHOT = Method(_MAINTENANCE + "Snapshot", pb.SnapshotResponse.FromString, read=True)
 MOVE_LEADER = Method(_MAINTENANCE + "MoveLeader", pb.MoveLeaderResponse.FromString)
 DOWNGRADE = Method(_MAINTENANCE + "Downgrade", pb.DowngradeResponse.FromString)

@@ -3,10 +3,12 @@
 A compaction at revision C keeps what reads at C or later need: all revisions after C, and each key's latest revision up
 to C if that is a put. It also keeps tombstones exactly at C, so that a watch from C misses no deletion.
 
-Compactions run one at a time. Each scans the `key` bucket up to C in steps, and pauses after every `batch_limit`
-entries. A step reads fewer entries if values are large. It deletes the revisions that are not kept, and compacts the
-index entries of their keys. Every indexed revision is in the bucket, so this compacts the whole index without a
-separate long scan.
+Compactions run one at a time. Each scans the `key` bucket up to C in steps of at most `batch_limit` entries, or
+fewer if values are large. A step deletes the revisions that are not kept, and compacts the index entries of their keys.
+Every indexed revision is in the bucket, so this compacts the whole index without a separate long scan.
+
+Steps are paced (`sched.pacing`). The next compaction is expected after the same time as this one came after the last.
+If `sleep_ns` is set, a compaction instead sleeps that long after every `batch_limit` entries, as in etcd.
 
 A commit writes each changed page to a new place before the old one is free, so deletions can grow the file. A
 compaction therefore waits for a commit whenever the records that it kept between its deletions reach a share of the
@@ -42,7 +44,9 @@ from quorate.mvcc.pins import Pins, ScannedRevision
 from quorate.mvcc.record import key_and_value_length_in, key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_in, revision_key, sub_of
 from quorate.sched.limits import ITERATION_NS, STALLED_WATCH_NS
+from quorate.sched.pacing import PERIOD_NS
 from quorate.sched.scheduler import BACKGROUND
+from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.progress import Progress
@@ -91,6 +95,7 @@ class _Job:
         loop: Loop,
         log: Log,
     ) -> None:
+        self.pace = loop.scheduler.pace(PERIOD_NS, holds_space=True)
         self.backend = backend
         self.index = index
         self.rev = rev
@@ -135,6 +140,7 @@ class Compactor:
         self._log = log
         self._pins = pins
         self._jobs: list[_Job] = []
+        self._scheduled_ns = loop.monotonic_ns() - PERIOD_NS  # of the latest compaction
         self._timer: Timer | None = None
         self._held = False  # the last step had to wait, and for longer than an urgent compaction waits for watchers
         self._armed = False  # a step is scheduled, directly or by the timer
@@ -147,7 +153,12 @@ class Compactor:
         complete = scheduled == read_meta_revision(backend, FINISHED_COMPACT_REV)
         backend.put(META, SCHEDULED_COMPACT_REV, revision_key(rev, 0))
         backend.commit()
-        self._jobs.append(_Job(backend, index, rev, before, complete, done, self._loop, self._log))
+        now_ns = self._loop.monotonic_ns()
+        job = _Job(backend, index, rev, before, complete, done, self._loop, self._log)
+        job.pace.period_ns, self._scheduled_ns = min(now_ns - self._scheduled_ns, PERIOD_NS), now_ns
+        for late in self._jobs:
+            late.pace.awaited = True
+        self._jobs.append(job)
         self._arm(0)
 
     def busy(self) -> bool:
@@ -155,9 +166,9 @@ class Compactor:
         return bool(self._jobs)
 
     def hurry(self) -> None:
-        """Make the scheduled compactions urgent: they stop waiting for slow watchers."""
+        """Make the scheduled compactions urgent: they stop waiting for slow watchers, and pausing for clients."""
         for job in self._jobs:
-            job.urgent = True
+            job.urgent = job.pace.awaited = True
         self._held = False  # until the next step shows otherwise
 
     def is_catching_up(self) -> bool:
@@ -232,7 +243,7 @@ class Compactor:
             job.started_ns = job.started_ns or started_ns
             job.keeps_any, job.next = job.index.any_kept_part(job.next, job.rev, self._batch_limit)
             if job.next:
-                self._arm(0)
+                self._arm(self._pause_ns(job, 0))
                 return
             hasher = RevisionHasher(job.index, job.rev, job.before, job.keeps_any)
             job.hasher = hasher
@@ -254,15 +265,17 @@ class Compactor:
         self._delete_superseded(job, rows)
         job.index_ns += self._loop.monotonic_ns() - index_started_ns
         if job.next:
-            job.since_pause += count
-            if job.since_pause < self._batch_limit:
-                self._arm(0)
-            else:
-                job.since_pause = 0
-                self._arm(self._sleep_ns)
+            self._arm(self._pause_ns(job, count))
         else:
             self._finish(job, hasher)
         self.pause_ms.observe((self._loop.monotonic_ns() - started_ns) // MILLISECOND)  # whole milliseconds, as in etcd
+
+    def _pause_ns(self, job: _Job, count: int) -> int:
+        """Return the pause after a slice that has read `count` entries."""
+        if not self._sleep_ns:
+            return 0 if self.owed else job.pace.pause_ns(self._loop.monotonic_ns())
+        job.since_pause = (job.since_pause + count) % self._batch_limit
+        return self._sleep_ns if count and not job.since_pause else 0
 
     def _share_bytes(self, backend: Backend) -> int:
         """Return how many bytes of records may be rewritten before the compaction waits for a commit."""
@@ -282,7 +295,10 @@ class Compactor:
 
     def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision], limit_bytes: int) -> int:
         """Hash the next entries and return their number. Add those that may have to be deleted to `rows`."""
-        cursor = job.backend.cursor(KEY, job.next, job.end, self._batch_limit - job.since_pause)
+        limit = self._batch_limit - job.since_pause
+        if not self._sleep_ns and job.pace.share(self._loop.monotonic_ns()) < 1:
+            limit = min(limit, thresholds().db_paced_pairs)
+        cursor = job.backend.cursor(KEY, job.next, job.end, limit)
         count = job.slice_bytes = 0
         while cursor.next():
             if job.slice_bytes >= limit_bytes:

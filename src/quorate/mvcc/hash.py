@@ -22,6 +22,7 @@ from typing import Final
 
 from google_crc32c import extend, value
 
+from quorate.base.units import MINUTE
 from quorate.errors import CorruptError
 from quorate.interfaces import Completion
 from quorate.mvcc.key_index import KeyIndex
@@ -29,12 +30,14 @@ from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
 HASHES_KEPT: Final = 10
+PACED_PERIOD_NS: Final = MINUTE  # short, because a hash is compared with others, which a compaction makes impossible
 
 
 class RevisionHash:
@@ -105,7 +108,10 @@ class RevisionHasher:
 class HashJob:
     """A HashKV in progress, up to the revision `asked` (0: the current one)."""
 
-    def __init__(self, store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion) -> None:
+    def __init__(
+        self, store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion, awaited: bool
+    ) -> None:
+        self._pace = store.loop.scheduler.pace(PACED_PERIOD_NS, holds_space=True, awaited=awaited)
         self._store = store
         self._index = store.index
         self._asked = asked
@@ -133,7 +139,7 @@ class HashJob:
         if 0 < self._asked < store.compact_rev:
             self._done(0, store.current_rev, store.compact_rev)
         else:
-            hash_pinned(store, self._asked, self._done, self._call)
+            hash_pinned(store, self._asked, self._done, self._call, self._pace.awaited)
 
     def _run(self) -> None:
         try:
@@ -155,12 +161,16 @@ class HashJob:
         if self._store.index is not self._index:
             self._begin_again()
             return
+        if self._store.compact_rev != self._compact_rev:  # that compaction waits
+            self._pace.awaited = True
         limit, hasher, keeps_any = self._store.options.hash_batch, self._hasher, False
+        if self._pace.share(self._store.loop.monotonic_ns()) < 1:
+            limit = min(limit, thresholds().db_paced_pairs)
         if hasher is None:
             if self._compact_rev >= 0:
                 keeps_any, self._next = self._index.any_kept_part(self._next, self._rev, limit)
                 if self._next:
-                    self._store.loop.scheduler.submit(CLIENT, self._run)
+                    self._store.loop.scheduler.submit_paced(self._pace, CLIENT, self._run)
                     return
             hasher = self._hasher = RevisionHasher(self._index, self._rev, self._compact_rev, keeps_any)
         if self._rev >= 0:
@@ -168,7 +178,7 @@ class HashJob:
                 return
             self._next = hasher.add_all(view.cursor(KEY, self._next, revision_key(self._rev + 1, 0), limit))
             if self._next:
-                self._store.loop.scheduler.submit(CLIENT, self._run)
+                self._store.loop.scheduler.submit_paced(self._pace, CLIENT, self._run)
                 return
         self._release()
         result = hasher.finish()
@@ -190,8 +200,10 @@ def hash_stored(store: StoreReader) -> RevisionHash:
             return hasher.finish()
 
 
-def hash_pinned(store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion) -> None:
+def hash_pinned(
+    store: StoreReader, asked: int, done: Callable[[int, int, int], None], call: Completion, awaited: bool
+) -> None:
     """Hash up to `asked` (0: the current revision) on a pinned view. Later compactions wait until it is done."""
-    job = HashJob(store, asked, done, call)
+    job = HashJob(store, asked, done, call, awaited)
     store.pins.hashing.append(store.compact_rev)
     store.backend.read_view(job.start)

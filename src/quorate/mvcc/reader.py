@@ -30,7 +30,7 @@ class StoreOptions:
         self,
         cache_bytes: int = 16 << 20,
         compaction_batch_limit: int = 1000,
-        compaction_sleep_ns: int = 1_000_000,  # a tenth of etcd's, because requests are also served during a batch
+        compaction_sleep_ns: int = 0,  # compactions are paced instead
         hash_batch: int = 2000,
         bulk_keys: int = 100,
         page_bytes: int = 256 << 10,

@@ -193,12 +193,15 @@ class Store(StoreReader):
             raise FUTURE_REV.with_traceback(None)
         self._start_compaction(rev, done)
 
-    def hash_by_rev(self, rev: int, done: Callable[[int, int, int], None], call: Completion | None = None) -> None:
+    def hash_by_rev(
+        self, rev: int, done: Callable[[int, int, int], None], call: Completion | None = None, awaited: bool = True
+    ) -> None:
         """Compute the HashKV up to `rev` (0: the current revision). Raises COMPACTED and FUTURE_REV.
 
         `done` may be called before this returns. It gets the hash, the revision that was current at the call, and the
         hash's compact revision. If that is greater than a nonzero `rev`, a snapshot has replaced the store meanwhile,
-        and the caller must respond with COMPACTED. Damage goes to `call.on_exception`.
+        and the caller must respond with COMPACTED. Damage goes to `call.on_exception`. Unless the hash is `awaited`,
+        it is paced.
         """
         now = self.current_rev
         for known in self.hashes:
@@ -210,7 +213,7 @@ class Store(StoreReader):
             raise COMPACTED.with_traceback(None)
         if rev > now:
             raise FUTURE_REV.with_traceback(None)
-        hash_pinned(self, rev, done, call or Completion())
+        hash_pinned(self, rev, done, call or Completion(), awaited)
 
     def _start_compaction(self, rev: int, done: Callable[[], None] | None) -> None:
         before = self.compact_rev

@@ -11,7 +11,6 @@ The methods block. They are called from the loop's thread and from worker thread
 `advise_random`, `prefetch`, `write_behind` and `close` change the state of an `OsFile`.
 """
 
-import ctypes
 import errno
 import fcntl
 import os
@@ -25,6 +24,7 @@ from functools import wraps
 from typing import Final
 
 from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
+from quorate.base.writeback import write_behind
 from quorate.errors import storage_error
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 from quorate.runtime.mapping import Mapping
@@ -41,8 +41,6 @@ _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers o
 # IOV_MAX. A part may be a view of the file that is written, which only Linux is known to support: elsewhere, parts are
 # joined first.
 _MAX_PARTS: Final = 1024 if sys.platform == "linux" else -1
-_SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
-_WAIT_BEFORE_AND_WRITE: Final = 3
 _WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
 _SHORT_EXTENT: Final = 256 << 10
 _READ_AHEAD_BYTES: Final = 32 << 10  # the shortest extent of a file that stays cached: a list needs the rest soon
@@ -180,12 +178,10 @@ class OsFile(File):
     def write_behind(self) -> None:
         """Wait for the previous writeback, and start the next."""
         self._writebacks += 1
-        if _SYNC_FILE_RANGE is None or self._writebacks % _WRITEBACKS_PER_SYNC == 0:
+        if self._writebacks % _WRITEBACKS_PER_SYNC == 0:
             self.sync()
-        elif _SYNC_FILE_RANGE(self._fd, ctypes.c_int64(0), ctypes.c_int64(0), _WAIT_BEFORE_AND_WRITE):
-            number = ctypes.get_errno()
-            if number not in (*UNSUPPORTED, errno.EPERM):  # a later fsync would not report this error again
-                raise OSError(number, os.strerror(number))
+        else:
+            write_behind(self._fd)
 
     @_storage
     def allocate(self, length: int) -> None:

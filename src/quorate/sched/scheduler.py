@@ -3,6 +3,7 @@
     CONSENSUS    Raft, apply, peer connections, lease timers. Time spent on other priorities never shortens its slices.
     CLIENT       Requests, TLS handshakes, and jobs for clients. Round-robin by client, however many jobs each has.
     BACKGROUND   Database commits, compaction, defragmentation, freeing memory. One step per iteration.
+                 Work that can wait also pauses between its steps: see `pacing`.
 
 Long work is a `Job`, or a call given to `submit`, that does about STEP_NS of work per step. Work on the hot path runs
 inline instead, and asks `slice_end` when to stop. After the iteration's deadline each slice shrinks to one step, so
@@ -11,12 +12,14 @@ nothing starves. While the WAL thread is in fsync, only consensus steps run, bec
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
 
 from quorate.errors import CorruptError, is_fatal
 from quorate.sched import limits
+from quorate.sched.pacing import Pace, Pacer
 
 CONSENSUS: Final = 0
 CLIENT: Final = 1
@@ -67,6 +70,7 @@ class Scheduler:
     ) -> None:
         self.syncing: Callable[[], bool] = bool  # returns whether the WAL thread is in fsync
         self.is_fatal: Callable[[BaseException], bool] = is_fatal
+        self.pacer = Pacer()
         self.longest: object = None  # the job's class or the call with the longest step in this iteration
         self._longest_ns = 0
         self._clock = clock
@@ -125,6 +129,18 @@ class Scheduler:
         else:
             (self._consensus if priority == CONSENSUS else self._background).append(call)
             self._arm()
+
+    def pace(self, period_ns: int, holds_space: bool, awaited: bool = False) -> Pace:
+        """Return the pace of work that begins now."""
+        return Pace(self.pacer, self._clock(), period_ns, holds_space, awaited)
+
+    def submit_paced(self, pace: Pace, priority: int, call: Callable[[], None]) -> None:
+        """Like `submit`, after the pause that the step before has earned."""
+        pause_ns = pace.pause_ns(self._clock())
+        if pause_ns:
+            self._later(pause_ns, partial(self.submit, priority, call))
+        else:
+            self.submit(priority, call)
 
     def busy(self) -> bool:
         """Return whether anything is ready to run."""

@@ -109,7 +109,7 @@ class Thresholds:
         self.db_prefetch_bytes = 4 * MIB  # at once for one reader; many readers must fit in a small page cache
         self.db_long_value_bytes = 32 * KIB  # a get of a shorter value does not ask whether it is cached
         self.db_hash_pages = 64  # leaf pages hashed per step
-        self.db_verify_pairs = 1_000  # per step of the daily verification
+        self.db_paced_pairs = 250  # per step of work that pauses for clients
         self.db_verify_evict_bytes = 64 * MIB  # are verified until their mapped pages stop counting as resident
         self.db_search_pages = 64  # per step of the search for free pages, when each may have to be read from the disk
 

@@ -266,6 +266,7 @@ class Server(RaftEvents):
         late_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
         if late_ns > 2 * self.config.tick_ns and self.raft.leading and len(self.cluster.members) > 1:
             self._heartbeats_late(late_ns)
+        self._update_pacer(now_ns)
         self.history.tick()
         self.raft.pass_tick()
         self.leasing.tick()
@@ -296,6 +297,11 @@ class Server(RaftEvents):
         if self._drain_until_ns > 0:
             self.transfers.hand_over()
             self._maybe_stop()
+
+    def _update_pacer(self, now_ns: int) -> None:
+        pacer, backend = self.loop.scheduler.pacer, self.backend
+        pacer.note_requests(now_ns, self.applier.applied_index + self.store.counts.ranges)
+        pacer.note_size(backend.size_in_use(), backend.size(), self.config.quota_bytes)
 
     def _heartbeats_late(self, late_ns: int) -> None:
         """Count and log a late heartbeat for each follower."""

@@ -214,8 +214,8 @@ class Plan:
         )
 
     def store_options(self) -> StoreOptions:
-        """Return the MVCC store's cache and compaction options."""
-        return StoreOptions(self.cache_bytes, self.compaction_batch, 2 * MILLISECOND, 50, 2)
+        """Return the MVCC store's cache and compaction options. Compactions are paced for half of the seeds."""
+        return StoreOptions(self.cache_bytes, self.compaction_batch, self.seed % 2 * 2 * MILLISECOND, 50, 2)
 
     def describe(self) -> str:
         """Return the main settings in one line. The text is part of the trace hash."""

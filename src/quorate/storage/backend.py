@@ -102,18 +102,21 @@ class Backend(BatchedDb):
         """Whether a defragmentation is in progress."""
         return self._defrag is not None
 
-    def defragment(self, done: Callable[[Exception | None], None]) -> None:
+    def defragment(self, done: Callable[[Exception | None], None], awaited: bool = True) -> None:
         """Rewrite the file without its free pages, in the background, and call `done`; see `defrag`.
 
         If a defragmentation is already in progress, `done` is called when that one finishes. If that one has been
-        canceled, a new one follows it.
+        canceled, a new one follows it. It is paced unless a caller has `awaited` it.
         """
         if self._defrag is None:
             self._defrag = Defragmentation(self, self._loop, self._disk, self._log, self._defragmented)
             self._defrag.start()
         elif self._defrag.canceled:  # its last job has not ended yet
-            self._defrag.callbacks.append(lambda error: done(error) if self._closing else self.defragment(done))
+            self._defrag.callbacks.append(
+                lambda error: done(error) if self._closing else self.defragment(done, awaited)
+            )
             return
+        self._defrag.pace.awaited |= awaited
         self._defrag.callbacks.append(done)
 
     def give_up_defrag(self, why: str) -> None:

@@ -8,6 +8,8 @@ member keeps serving:
                the `key` bucket, and all other keys that commits have touched, which `_note` collects
     last pass  the same, with commits held; follows the first short pass. Writes continue, into the open batch
 
+Only the first pass is paced (`sched.pacing`): the later ones must outrun the writes.
+
 The copy is then fsynced and renamed to `db`, the directory is fsynced, and the backend switches files and resumes
 commits. No call waits for the disk.
 
@@ -30,6 +32,7 @@ from typing import Final
 from quorate.base.units import db_sizes, human_bytes
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK, Disk, File, Log, Loop
+from quorate.sched.pacing import PERIOD_NS
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
@@ -47,7 +50,6 @@ from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
-PAUSE_NS: Final = 500_000  # between the steps of later passes, to leave time for other work
 WRITEBACK_BYTES: Final = 1 << 20  # of the copy go to the disk at once; an fsync of the WAL may queue behind them
 RESERVED_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
@@ -65,6 +67,7 @@ class Defragmentation:
     ) -> None:
         self.callbacks: list[Callable[[Exception | None], None]] = [done]
         self.took_ns: int = 0  # set on success
+        self.pace = loop.scheduler.pace(PERIOD_NS, holds_space=True)
         self._backend: BatchedDb = backend
         self._loop: Loop = loop
         self._disk: Disk = disk
@@ -179,7 +182,10 @@ class Defragmentation:
             self._work(self._open_copy, self._opened)
         elif self._ahead.ready(view.tx, copy.position(KEY), self._continue_copy):
             self._progress.report(copy.size())
-            self._work(self._compact, self._continue_copy)
+            self._work(self._compact, self._copied_some)
+
+    def _copied_some(self) -> None:
+        self._loop.scheduler.submit_paced(self.pace, BACKGROUND, self._continue_copy)
 
     def _compact(self) -> None:
         copy = self._dense_copy
@@ -297,7 +303,7 @@ class Defragmentation:
         elif self._last:
             self._loop.scheduler.submit(CONSENSUS, self._slice)  # commits wait for the last pass
         else:
-            self._loop.later(PAUSE_NS, lambda: self._loop.scheduler.submit(BACKGROUND, self._slice))
+            self._loop.scheduler.submit(BACKGROUND, self._slice)
 
     def _end_pass(self) -> None:
         self._close_view()

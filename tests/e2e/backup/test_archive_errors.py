@@ -23,6 +23,7 @@ from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, show_time
 from quorate.ops.backup.records import horizon_name
+from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.verify import verify
 from tests.e2e.backup.harness import (
     backing_up,
@@ -204,7 +205,7 @@ def test_agent_verification_does_not_report_a_concurrent_auth_snapshot_as_missin
         url=str(path), work_dir=str(tmp_path), keep="all:1d", history=history.name, snapshot=first, size=0,
         revision=revision, hash=hashed.hash, compact_revision=-1, steady_us=0, identities=[], survey=False,
     )  # fmt: skip
-    assert run_job(job).error == ""
+    assert run_job(job, Scratch(job.work_dir)).error == ""
 
 
 def test_encrypted_archive_contains_no_plaintext_key_value_or_user(recorded):

@@ -12,6 +12,7 @@ import pytest
 from quorate.client import BlockingClient
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.replay import open_snapshot
+from quorate.ops.backup.scratch import Scratch
 from tests.compat.interchange.checksums import verified
 from tests.compat.members import SingleMember, copy_sparse, running_single
 from tests.e2e.backup.harness import AgentProcess, backing_up, content_of_file, fails, quorate, succeeds
@@ -166,7 +167,7 @@ def overwrite(path: Path, at: int, new: bytes) -> None:
 def test_snapshot_of_an_earlier_agent_is_verified_before_it_becomes_a_base(folder: Path) -> None:
     (folder / "bad.db").write_bytes(with_digest(damaged(folder, "value")))
     with open(folder / "bad.db", "rb") as file, pytest.raises(DamagedError, match="checksum mismatch"):
-        open_snapshot(file, SimpleNamespace(name="bad.db"))
+        open_snapshot(file, SimpleNamespace(name="bad.db"), Scratch())
 
 
 @pytest.mark.parametrize("damage", ["value", "flag"])

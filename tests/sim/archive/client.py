@@ -52,15 +52,14 @@ class FakeClient:
         cluster, header = self._cluster, self._header("AuthStatus")
         return pb.AuthStatusResponse(header=header, authRevision=cluster.auth_revision, enabled=cluster.auth_enabled)
 
-    async def hash_kv(self, revision, timeout_s):
-        header = self._header("HashKV")
-        return pb.HashKVResponse(header=header, hash=self._cluster.hash_kv(revision), compact_revision=revision)
-
     def watch(self, key, start_revision):
         assert start_revision < self._cluster.compacted, "only a watcher that asks for the compact revision is modeled"
         return _CompactedWatcher(self._cluster.compacted)
 
-    async def unary(self, method, request):
+    async def unary(self, method, request, timeout_s=None):
+        if method is methods.PACED_HASH_KV:
+            header, revision = self._header("HashKV"), request.revision
+            return pb.HashKVResponse(header=header, hash=self._cluster.hash_kv(revision), compact_revision=revision)
         if method is methods.HISTORY:
             return HistoryResponse(id=self._cluster.history_id)
         if method is methods.LEASE_LEASES:

@@ -10,6 +10,7 @@ from functools import partial
 from quorate.ops.backup.agent.maintenance import Job, run_job
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.host import Host
+from quorate.ops.backup.scratch import Scratch
 from tests.sim.archive.ledger import NEVER
 from tests.sim.archive.loop import VirtualLoop, Worker
 from tests.sim.archive.mount import View
@@ -49,11 +50,12 @@ class Machine(Host):
     def executor(self, threads):
         return _InlineExecutor()
 
-    async def run_child(self, module, line):
+    async def run_child(self, module, line, update):
         return self._maintain(line)
 
     def _maintain(self, line):
-        return 0, json.dumps(asdict(run_job(Job(**json.loads(line)), self.store))).encode()
+        job = Job(**json.loads(line))
+        return 0, json.dumps(asdict(run_job(job, Scratch(job.work_dir), self.store))).encode()
 
 
 class ThreadedMachine(Machine):
@@ -90,7 +92,7 @@ class ThreadedMachine(Machine):
     def in_thread(self, function, *args):
         return self._start(partial(function, *args)).result
 
-    async def run_child(self, module, line):
+    async def run_child(self, module, line, update):
         child = self._start(partial(self._maintain, line))
         try:
             return await child.result

@@ -61,7 +61,7 @@ def test_written_file_is_valid_and_has_the_kv_hash_that_a_member_computes(page_s
         write_snapshot(file, like, [(b"alarm", []), (b"key", batches), (b"meta", meta)])
         with closing(Database(file, "db")) as written:
             assert (written.revision, written.compact_revision) == (REVISIONS, compacted)
-            found = hash_kv(written, compacted, Scratch(str(tmp_path)))
+            found = hash_kv(written.records, written.revision, compacted, Scratch(str(tmp_path)))
     with reading(OsDisk(), str(path), NullLog()) as (db, _):
         assert list(db.check()) == []
     assert found == hashkv.hash_kv(OsDisk(), str(path), 0, NullLog()).hash
@@ -78,5 +78,5 @@ def test_kv_hash_equals_a_members_after_a_transaction_replaces_all_keys(put, tmp
     with path.open("w+b") as file:
         write_snapshot(file, like, buckets)
         with closing(Database(file, "db")) as written:
-            found = hash_kv(written, 2, Scratch(str(tmp_path)))
+            found = hash_kv(written.records, written.revision, 2, Scratch(str(tmp_path)))
     assert found == hashkv.hash_kv(OsDisk(), str(path), 0, NullLog()).hash

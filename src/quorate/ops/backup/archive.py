@@ -53,6 +53,7 @@ class Archive:
         self.identities = identities
         self.scratch = scratch or Scratch()
         self.progress = progress
+        self.unpacked: dict[str, IO[bytes]] = {}  # by name: files that `snapshot` returns once more
 
     def download(self, item: Snapshot | Segment, write: Callable[[bytes], object]) -> None:
         """Pass the stored bytes of an object to `write`, and then compare their checksum."""
@@ -99,6 +100,8 @@ class Archive:
 
     def snapshot(self, snapshot: Snapshot) -> IO[bytes]:
         """Return a temporary file with an ordinary etcd snapshot, whose own checksum was checked."""
+        if snapshot.name in self.unpacked:
+            return self.unpacked.pop(snapshot.name)
         packed = self._decrypted(snapshot, self._stored(snapshot))
         with packed, ExitStack() as on_failure, _unpacking(snapshot, packed) as source:
             result = on_failure.enter_context(self.scratch.file())

@@ -10,7 +10,8 @@ import mmap
 import os
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from compression import zstd
 from contextlib import suppress
 from itertools import compress
 from typing import IO, Final
@@ -37,6 +38,9 @@ PARTITIONS: Final = 256
 Batch = tuple[list[bytes], list[bytes]]
 """Ascending keys of a bucket, and their values."""
 
+Records = Callable[[], Iterable[Batch]]
+"""Starts a pass over the `key` bucket."""
+
 
 def meta_at(file: IO[bytes], offset: int) -> Meta | str:
     """Return the meta page at an offset, or why it is invalid."""
@@ -61,11 +65,12 @@ class Database:
         root.check_top_level()  # a restore would leave out such a bucket
         self._buckets = dict(root.buckets())
 
-    def verify(self) -> None:
+    def verify(self, scratch: Scratch) -> None:
         """Compare all reachable pages with their checksums. The file's SHA-256 covers only the transfer."""
         reach = Reach(self.pages, self._meta, verifies=True)
         while reach.step(BATCH_BYTES // self.pages.page_size):
             self._map.madvise(mmap.MADV_DONTNEED)
+            scratch.pause()
 
     def close(self) -> None:
         """Unmap the file."""
@@ -95,6 +100,10 @@ class Database:
             self._map.madvise(mmap.MADV_DONTNEED)  # or the whole file would count as this process's memory
             if keys:
                 yield keys, values
+
+    def records(self) -> Iterator[Batch]:
+        """Iterate over the `key` bucket."""
+        return self.batches(schema.KEY)
 
     def values(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
         """Return the values of keys, in any order. Their pages stay mapped, because the next keys may share them."""
@@ -126,24 +135,27 @@ class Database:
 
 
 class Spool:
-    """A list of values in a temporary file."""
+    """A list of values in a temporary file, compressed: the changes since a snapshot can be as large as it is."""
 
     def __init__(self, scratch: Scratch) -> None:
         self._file = scratch.buffer()
-        self.size = 0
+        self._end = 0
+        self.size = 0  # before compression
 
     def add(self, item: Batch | dict[bytes, int]) -> tuple[int, int]:
         """Append a value, and return its place."""
         data = marshal.dumps(item)
-        self._file.seek(self.size)
-        self._file.write(data)
+        packed = zstd.compress(data, 1)
+        self._file.seek(self._end)
+        self._file.write(packed)
+        self._end += len(packed)
         self.size += len(data)
-        return self.size - len(data), len(data)
+        return self._end - len(packed), len(packed)
 
     def read(self, place: tuple[int, int]) -> bytes:
         """Return the value at a place, marshaled."""
         self._file.seek(place[0])
-        return self._file.read(place[1])
+        return zstd.decompress(self._file.read(place[1]))
 
     def close(self) -> None:
         """Delete the file."""
@@ -167,6 +179,7 @@ def live_records(batches: Iterable[Batch], revision: int, scratch: Scratch) -> b
 
     try:
         for keys, values in batches:
+            scratch.pause()
             wanted = bisect_left(keys, end)
             for at in range(wanted):
                 latest[key_of(values[at])] = count + at if len(keys[at]) == PUT_LENGTH else -1
@@ -211,41 +224,42 @@ def with_progress(batches: Iterable[Batch], stage: str, size: int, progress: Pro
     progress(stage, size, size)
 
 
-def hash_kv(database: Database, compact_revision: int, scratch: Scratch) -> int:
-    """Return what HashKV returns at the file's revision on a member that has compacted up to `compact_revision`.
+def hash_kv(records: Records, revision: int, compact_revision: int, scratch: Scratch) -> int:
+    """Return what HashKV returns at the last `revision` on a member that has compacted up to `compact_revision`.
 
-    `quorate.mvcc.hash` explains which records count.
+    `quorate.mvcc.hash` explains which records count. Those that such a compaction deletes may be present.
     """
     flags = bytearray()
     if compact_revision > 0:
-        compacted = live_records(database.batches(schema.KEY), compact_revision, scratch)
-        live = live_records(database.batches(schema.KEY), database.revision, scratch)
-        flags = live[: len(compacted)] if _keeps_any(database, live) else compacted
-    return _checksum(selected(database.batches(schema.KEY), flags))
+        compacted = live_records(records(), compact_revision, scratch)
+        live = live_records(records(), revision, scratch)
+        flags = live[: len(compacted)] if _keeps_any(records, revision, live) else compacted
+    return _checksum(selected(records(), flags), scratch)
 
 
 def state_hash(database: Database, revision: int, scratch: Scratch) -> int:
     """Return a hash of the keys at a revision that is not compacted. Unlike HashKV, no compaction changes it."""
-    live = live_records(database.batches(schema.KEY), revision, scratch)
-    return _checksum(selected(database.batches(schema.KEY), live, rest=b"\0"))
+    live = live_records(database.records(), revision, scratch)
+    return _checksum(selected(database.records(), live, rest=b"\0"), scratch)
 
 
-def _checksum(batches: Iterable[Batch]) -> int:
+def _checksum(batches: Iterable[Batch], scratch: Scratch) -> int:
     crc: int = value(schema.KEY)
     for keys, values in batches:
+        scratch.pause()
         crc = extend(crc, b"".join([part for pair in zip(keys, values, strict=True) for part in pair]))
     return crc
 
 
-def _keeps_any(database: Database, live: bytearray) -> bool:
+def _keeps_any(records: Records, revision: int, live: bytearray) -> bool:
     """Return whether a key is live that the last revision has not deleted and put again."""
-    last = revision_key(database.revision, 0)
+    last = revision_key(revision, 0)
     kept: set[bytes] = set()  # of one transaction
-    for keys, values in selected(database.batches(schema.KEY), live):
+    for keys, values in selected(records(), live):
         if keys[0] < last:
             return True
         kept.update(map(key_of, values))
-    for keys, values in database.batches(schema.KEY) if kept else ():
+    for keys, values in records() if kept else ():
         kept -= {key_of(values[at]) for at in range(bisect_left(keys, last), len(keys)) if len(keys[at]) != PUT_LENGTH}
     return bool(kept)
 

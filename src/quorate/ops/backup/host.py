@@ -7,16 +7,20 @@ that runs in virtual time. Coroutines wait with asyncio, whose time comes from t
 import asyncio
 import random
 import secrets
+import select
 import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import suppress
+from typing import Final
 
 from quorate.client.process import in_thread
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.times import WallUs
+
+UPDATE_MS: Final = 100
 
 
 class Host:
@@ -54,8 +58,11 @@ class Host:
         """Return a new pool for concurrent requests to a store."""
         return ThreadPoolExecutor(threads)
 
-    async def run_child(self, module: str, line: bytes) -> tuple[int, bytes]:
-        """Run a Python module with a line on its stdin, which stays open. Return its exit status and its output."""
+    async def run_child(self, module: str, line: bytes, update: Callable[[], bytes]) -> tuple[int, bytes]:
+        """Run a Python module, and return its exit status and its output.
+
+        Its stdin gets `line`, and then the result of `update` every UPDATE_MS until it begins its output.
+        """
         # -P keeps the working directory out of sys.path. A session of its own keeps Ctrl-C for the parent.
         # uvloop's subprocesses are not used, because they do not inherit ignored signals.
         command, pipe = [sys.executable, "-P", "-m", module], subprocess.PIPE
@@ -64,11 +71,18 @@ class Host:
         def exchange() -> bytes:
             assert child.stdin is not None
             assert child.stdout is not None
+            output = b""
             with suppress(BrokenPipeError), child.stdin, child.stdout:
-                child.stdin.write(line + b"\n")
+                child.stdin.write(line + b"\n" + update() + b"\n")
                 child.stdin.flush()
-                return child.stdout.read()
-            return b""
+                ended = select.poll()
+                ended.register(child.stdout, select.POLLIN)
+                with suppress(BrokenPipeError):  # it may have printed its output and exited just now
+                    while not ended.poll(UPDATE_MS):
+                        child.stdin.write(update() + b"\n")
+                        child.stdin.flush()
+                output = child.stdout.read()
+            return output
 
         try:
             output = await in_thread(exchange)

@@ -25,6 +25,7 @@ from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError,
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, objects_named, parse_name, show_time
 from quorate.ops.backup.records import Head
+from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.ops.offline.files import without_path
 from quorate.storage import schema
@@ -83,7 +84,7 @@ class State:
         return with_progress(self._batches(), stage, self.size, self.archive.progress)
 
     def _batches(self) -> Iterator[Batch]:
-        yield from self.database.batches(schema.KEY)
+        yield from self.database.records()
         for place in self._places:
             yield marshal.loads(self._spool.read(place))
 
@@ -263,7 +264,7 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
             with ExitStack() as files:
                 try:
                     file = files.enter_context(archive.snapshot(base))
-                    database = files.enter_context(closing(open_snapshot(file, base)))
+                    database = files.enter_context(closing(open_snapshot(file, base, archive.scratch)))
                     spool = files.enter_context(closing(Spool(archive.scratch)))
                     state = State(archive, replace(point, history=history), base, database, spool)
                     state.damaged.update(damaged)
@@ -287,11 +288,11 @@ def _best_base(history: ArchiveHistory, usable: list[Snapshot], point: Point) ->
     return next(filter(point.includes, disputed), None) or max(filter(point.includes, usable), default=usable[0])
 
 
-def open_snapshot(file: IO[bytes], snapshot: Snapshot) -> Database:
+def open_snapshot(file: IO[bytes], snapshot: Snapshot, scratch: Scratch) -> Database:
     """Open and verify the file of a snapshot. Raises DamagedError."""
     try:
         database = Database(file, snapshot.name)
-        database.verify()
+        database.verify(scratch)
         if database.revision != snapshot.revision:
             raise CorruptError(snapshot.name, -1, f"it has revision {database.revision}")
     except CorruptError as error:

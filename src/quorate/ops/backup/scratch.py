@@ -33,6 +33,9 @@ class Scratch:
             return tempfile.TemporaryFile(dir=self.path)
         return tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES, dir=self.path)
 
+    def pause(self) -> None:
+        """Work calls this between its steps, so that a subclass can slow it down."""
+
     def require(self, size: int) -> None:
         """Raise ArchiveError unless `size` bytes can be written without filling the disk."""
         try:

@@ -22,6 +22,7 @@ lazy import obstore.store
 from quorate.base import child_bugs
 from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
+from quorate.base.writeback import write_behind
 from quorate.errors import reason_of
 from quorate.interfaces import DISK_FULL
 from quorate.ops.backup.bucket import OPTIONS, RejectionReason, cause_of, is_missing_object, parse_bucket
@@ -173,7 +174,9 @@ class DirectoryStore(Store):
                     self._check_space(folder, size)
                 with _atomic_file_in(folder, os.path.basename(name), _TEMPORARY) as target:
                     _inherit_owner(target.fileno(), folder)
-                    shutil.copyfileobj(file, target, CHUNK_BYTES)
+                    while chunk := file.read(CHUNK_BYTES):
+                        if target.write(chunk) == CHUNK_BYTES:  # one long fsync would delay a member on this disk
+                            write_behind(target.fileno())
 
     def _create(self) -> None:
         _make_folder(self.url)

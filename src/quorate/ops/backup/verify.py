@@ -101,7 +101,7 @@ def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> tuple[li
 
 def _read_snapshot(archive: Archive, snapshot: Snapshot) -> list[DamagedError]:
     try:
-        with archive.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot)) as database:
+        with archive.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot, archive.scratch)) as database:
             for bucket in database.bucket_names:
                 for _ in database.batches(bucket):
                     pass

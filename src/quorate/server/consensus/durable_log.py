@@ -115,7 +115,10 @@ class DurableLog:
 
     def synced(self, entries: list[Entry], took_ns: int) -> None:
         self._syncing = False
-        self.fsyncs.add(self.fsyncs.started_ns, self.fsyncs.started_ns + took_ns)
+        started_ns = self.fsyncs.started_ns
+        self.fsyncs.add(started_ns, started_ns + took_ns)
+        now_ns = self._loop.monotonic_ns()
+        self._loop.scheduler.pacer.note_delay(now_ns, now_ns - started_ns)  # with the loop's own delay
         self._sync_ns += (took_ns - self._sync_ns) >> _AVERAGE_SHIFT
         if entries:
             self.durable_index = entries[len(entries) - 1].index

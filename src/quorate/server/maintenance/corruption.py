@@ -162,7 +162,7 @@ class _Periodic:
 
     def start(self) -> None:
         """Hash the local history up to the current revision."""
-        self._owner.store.hash_by_rev(0, self._hashed)
+        self._owner.store.hash_by_rev(0, self._hashed, awaited=False)
 
     def _hashed(self, found: int, rev: int, compact_rev: int) -> None:
         self._hash, self._rev, self._compact_rev = found, rev, compact_rev
@@ -181,7 +181,7 @@ class _Periodic:
             owner.log.warn(_SERVER, "failed to check hash KV", error=error.text)
             owner.periodic_over()
         else:
-            owner.store.hash_by_rev(0, self._compare)
+            owner.store.hash_by_rev(0, self._compare, awaited=False)
 
     def _compare(self, found: int, rev: int, compact_rev: int) -> None:
         owner = self._owner

@@ -9,7 +9,7 @@ A start verifies everything too, so a member that restarts more often needs no p
 
 from typing import Final
 
-from quorate.base.units import HOUR, MILLISECOND, SECOND
+from quorate.base.units import HOUR, SECOND
 from quorate.sched.scheduler import BACKGROUND
 from quorate.sched.thresholds import thresholds
 from quorate.server.shared.components import ServerComponents
@@ -17,7 +17,6 @@ from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
 INTERVAL_NS: Final = 24 * HOUR
-PAUSE_NS: Final = 50 * MILLISECOND  # after each step, so a pass reads at most about 20 MB/s
 
 _CALLER: Final = "server/maintenance/daily_verification.py"
 
@@ -36,6 +35,7 @@ class DailyVerification:
         self._buckets: list[tuple[bytes, bytes]] = []  # those that remain, each with the end of its keys
         self._position = b""  # in the last of them
         self._ahead = ReadAhead(self._loop)
+        self._pace = self._loop.scheduler.pace(INTERVAL_NS, holds_space=False)
         self._mapped = 0  # bytes read since the mapping was last evicted
 
     def tick(self) -> None:
@@ -45,6 +45,7 @@ class DailyVerification:
         self._began_ns = self._loop.monotonic_ns()
         self._due_ns = self._began_ns + INTERVAL_NS
         self._ahead = ReadAhead(self._loop)
+        self._pace = self._loop.scheduler.pace(INTERVAL_NS, holds_space=False)
         for name, tree in self._backend.tx.buckets():
             last = tree.last()
             self._buckets.append((name, b"" if last is None else last[0] + b"\0"))
@@ -63,7 +64,7 @@ class DailyVerification:
         tree, start = tx.bucket(name), self._position
         self._position = b""
         if tree is not None:
-            pairs, self._position = tree.part(start, end, thresholds().db_verify_pairs)
+            pairs, self._position = tree.part(start, end, thresholds().db_paced_pairs)
             self._mapped += sum([len(key) + len(value) for key, value in pairs])
         if self._mapped >= thresholds().db_verify_evict_bytes:
             self._mapped = 0
@@ -71,7 +72,7 @@ class DailyVerification:
         if not self._position:
             self._buckets.pop()
         if self._buckets:
-            self._loop.later(PAUSE_NS, self._submit)
+            self._loop.scheduler.submit_paced(self._pace, BACKGROUND, self._step)
         else:
             took = f"{(self._loop.monotonic_ns() - self._began_ns) / SECOND:.3f}s"
             self._log.info(_CALLER, "verified the database", path=self._backend.path, took=took)

@@ -28,13 +28,15 @@ class DefragmentRun:
         self._components = components
         self._quota = quota
         self._done = done
+        self._awaited = False
         self._copies = 0
         self._deleted = 0  # the compactor's `bytes_deleted` when the latest copy began
         self._compact_rev = 0  # when it ended
         self._error: Exception | None = None
 
     def start_after_compactions(self) -> None:
-        """Start once the compactions that have waited for slow watchers are finished."""
+        """Start once the compactions that have waited for slow watchers are finished. The copy is not paced."""
+        self._awaited = True
         self._components.store.compactor.hurry()
         self._await_compactions()
 
@@ -63,7 +65,7 @@ class DefragmentRun:
 
     def _copy(self) -> None:
         self._deleted = self._components.store.compactor.bytes_deleted
-        self._components.backend.defragment(self._copied)
+        self._components.backend.defragment(self._copied, self._awaited or self._components.alarms.no_space)
 
     def _copied(self, error: Exception | None) -> None:
         self._copies += 1

@@ -1,5 +1,6 @@
 """The agent's test restore, and retention after it. They run in a child process, which has a low priority and cannot
-delay the uploads. It reads a `Job` as JSON from stdin, prints an `Outcome`, and exits early if stdin closes.
+delay the uploads. It reads a `Job` as JSON from stdin, and then its share of the time whenever the agent sends one. It
+prints an `Outcome`, and exits early if stdin closes.
 
 A new snapshot would hide damage on the cluster, because it agrees with the cluster. So the child checks two things:
 
@@ -15,25 +16,28 @@ import json
 import os
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
-from typing import Final
+from functools import partial
+from typing import IO, Final
 
 from quorate.base import child_bugs
 from quorate.errors import CorruptError
 from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.listing_lag import wait_until_listed
+from quorate.ops.backup.agent.paced_scratch import PacedScratch
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import MISSING, ArchiveHistory, load_history, with_records
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database, hash_kv, state_hash
-from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, ReplacedError, StoreError
+from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError, ReplacedError, StoreError
+from quorate.ops.backup.host import Host
 from quorate.ops.backup.journal import disagreement_name, read_horizon, write_record
 from quorate.ops.backup.objects import ENCRYPTED, Snapshot, snapshot_named
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Disagreement, StateHash
-from quorate.ops.backup.replay import open_snapshot
+from quorate.ops.backup.replay import open_snapshot, state_at
 from quorate.ops.backup.restore import restore_file
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.runs import runs_of
@@ -88,11 +92,11 @@ class Outcome:
     kept: list[str] = field(default_factory=list)
     damage: list[str] | None = None  # what the survey has found
     segments: int = 0  # how many it has listed
+    paused_s: float = 0.0  # for clients
 
 
-def run_job(job: Job, store: Store | None = None) -> Outcome:
+def run_job(job: Job, scratch: Scratch, store: Store | None = None) -> Outcome:
     """Verify, and prune if that succeeded. `store` replaces the one at the job's URL."""
-    scratch = Scratch(job.work_dir)
     try:
         archive = Archive(AnchoredStore(store or open_store(job.url), job.snapshot), job.identities, scratch)
         scratch.require(2 * job.size)
@@ -105,9 +109,11 @@ def run_job(job: Job, store: Store | None = None) -> Outcome:
         snapshot = next((each for each in history.snapshots if each.name == job.snapshot), None)
         if snapshot is None:
             raise MissingError(job.snapshot)
-        outcome.not_compared = _compare_with_previous(archive, history, snapshot, job)
-        outcome.compared = True
-        outcome.state_hash = _compare_with_cluster(archive, history, snapshot, job)
+        with archive.snapshot(snapshot) as file:
+            outcome.not_compared = _compare_with_previous(archive, history, snapshot, file, job)
+            outcome.compared = True
+            archive.unpacked[snapshot.name] = file
+            outcome.state_hash = _compare_with_cluster(archive, history, snapshot, job)
     except OSError as error:
         return replace(outcome, error=str(scratch.failure(error)))
     except (ArchiveError, CorruptError) as error:
@@ -132,7 +138,9 @@ def run_job(job: Job, store: Store | None = None) -> Outcome:
     return outcome
 
 
-def _compare_with_previous(archive: Archive, history: ArchiveHistory, snapshot: Snapshot, job: Job) -> str:
+def _compare_with_previous(
+    archive: Archive, history: ArchiveHistory, snapshot: Snapshot, file: IO[bytes], job: Job
+) -> str:
     """Record a disagreement if a new snapshot contradicts the earlier objects. Return why it cannot be compared."""
     previous = snapshot_named(job.previous)
     if previous is None or previous.name == snapshot.name or previous > snapshot:
@@ -140,13 +148,15 @@ def _compare_with_previous(archive: Archive, history: ArchiveHistory, snapshot: 
     if archive.store.exists(disagreement_name(previous)):  # that is why the new snapshot was taken
         return ""
     scratch = archive.scratch
-    with archive.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot)) as new:
+    with closing(open_snapshot(file, snapshot, scratch)) as new:
         try:
             if previous.name.endswith(ENCRYPTED) and previous.writer != snapshot.writer:
                 raise IdentityError("another agent has encrypted the previous snapshot")
-            with _restored(archive, history, previous, snapshot.revision) as old:
+            with state_at(archive, _point(history, previous, snapshot.revision)) as old:
+                _raise_first(old.damaged.values())
                 compacted = max(old.compact_revision, new.compact_revision)
-                agrees = hash_kv(old, compacted, scratch) == hash_kv(new, compacted, scratch)
+                expected = hash_kv(partial(old.records, "Hashing"), old.revision, compacted, scratch)
+            agrees = expected == hash_kv(new.records, new.revision, compacted, scratch)
         except StoreError:
             raise
         except (ArchiveError, OSError) as error:
@@ -160,15 +170,19 @@ def _compare_with_previous(archive: Archive, history: ArchiveHistory, snapshot: 
 
 def _compare_with_cluster(archive: Archive, history: ArchiveHistory, snapshot: Snapshot, job: Job) -> int:
     """Restore the job's revision, and return its `state_hash`. Raises ArchiveError unless the cluster agrees."""
-    with _restored(archive, history, snapshot, job.revision) as database:
-        # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
-        is_comparable = job.hash is not None and max(job.compact_revision, 0) >= database.compact_revision
-        if is_comparable and (found := hash_kv(database, job.compact_revision, archive.scratch)) != job.hash:
-            _record(archive, snapshot, job.revision, job)
-            raise ArchiveError(
-                f"revision {job.revision} restores with the hash {found}, and the cluster has {job.hash}"
-            )
-        return state_hash(database, job.revision, archive.scratch)
+    scratch = archive.scratch
+    with scratch.file() as file:
+        _raise_first(restore_file(archive, _point(history, snapshot, job.revision), file).damaged)
+        with closing(Database(file, snapshot.name)) as database:
+            # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
+            if job.hash is not None and max(job.compact_revision, 0) >= database.compact_revision:
+                found = hash_kv(database.records, database.revision, job.compact_revision, scratch)
+                if found != job.hash:
+                    _record(archive, snapshot, job.revision, job)
+                    raise ArchiveError(
+                        f"revision {job.revision} restores with the hash {found}, and the cluster has {job.hash}"
+                    )
+            return state_hash(database, job.revision, scratch)
 
 
 def _record(archive: Archive, snapshot: Snapshot, revision: int, job: Job) -> None:
@@ -176,21 +190,19 @@ def _record(archive: Archive, snapshot: Snapshot, revision: int, job: Job) -> No
         write_record(archive.store, name, Disagreement(snapshot.name, revision, archive.store.host.now_us(), job.agent))
 
 
-@contextmanager
-def _restored(archive: Archive, history: ArchiveHistory, base: Snapshot, revision: int) -> Iterator[Database]:
-    """Restore a revision from one snapshot and the changes after it. Raises ArchiveError if anything is damaged."""
+def _point(history: ArchiveHistory, base: Snapshot, revision: int) -> Point:
+    """Return a revision as it is restored from one snapshot and the changes after it."""
     base = next((each for each in history.snapshots if each.name == base.name), base)  # with its size
     history = history.since(base)
     segments = history.segments(base.revision)
     if base.name.endswith(ENCRYPTED):  # the keys fit only what this writer has uploaded since it began the snapshot
         segments = (each for each in segments if each.writer == base.writer and each.last > base.revision)
-    history = replace(history, snapshots=[base], listed=list(runs_of(segments)), part_of=None)
-    with archive.scratch.file() as file:
-        restored = restore_file(archive, Point(history, revision), file)
-        if restored.damaged:
-            raise restored.damaged[0]
-        with closing(Database(file, base.name)) as database:
-            yield database
+    return Point(replace(history, snapshots=[base], listed=list(runs_of(segments)), part_of=None), revision)
+
+
+def _raise_first(damaged: Iterable[DamagedError]) -> None:
+    for error in damaged:
+        raise error
 
 
 def main() -> None:
@@ -201,12 +213,16 @@ def main() -> None:
     if not line.endswith(b"\n"):  # the agent was killed before it had sent the job
         os._exit(1)
 
-    def exit_with_parent() -> None:
-        os.read(0, 1)
+    job = Job(**json.loads(line))
+    scratch = PacedScratch(job.work_dir, Host())
+
+    def follow_parent() -> None:
+        for share in sys.stdin.buffer:
+            scratch.share = float(share)
         os._exit(1)
 
-    threading.Thread(target=exit_with_parent, daemon=True).start()
-    outcome = run_job(Job(**json.loads(line)))
+    threading.Thread(target=follow_parent, daemon=True).start()
+    outcome = replace(run_job(job, scratch), paused_s=scratch.paused_s)
     with suppress(BrokenPipeError):  # the agent has just been killed
         print(json.dumps(asdict(outcome)), flush=True)
     os._exit(0)

@@ -21,14 +21,16 @@ from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database
 from quorate.ops.backup.errors import FullError
 from quorate.ops.backup.objects import Snapshot, history_cluster, snapshot_name
+from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES
 from quorate.ops.offline.files import without_path
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.pacing import Pace
 
 SPACE_FACTOR: Final = 2  # the snapshot and its compressed form exist together
 
 
-async def take_snapshot(client: Client, writer: Writer, reason: str) -> Snapshot:
+async def take_snapshot(client: Client, writer: Writer, reason: str, scratch: Scratch, pace: Pace) -> Snapshot:
     """Return the uploaded snapshot. Raises EtcdError, ArchiveError, OSError."""
     writer.renew_key()
     received = writer.revision
@@ -36,11 +38,12 @@ async def take_snapshot(client: Client, writer: Writer, reason: str) -> Snapshot
     if status.header.cluster_id != history_cluster(writer.history):
         raise EtcdError(errors.UNAVAILABLE, f"{client.channel.endpoint} belongs to another cluster")
     await client.range(b"\0", count_only=True)  # the member has applied all that the agent has seen
-    writer.scratch.require(SPACE_FACTOR * status.dbSize)
-    with writer.scratch.file() as plain:
+    scratch.require(SPACE_FACTOR * status.dbSize)
+    with scratch.file() as plain:
         taken = await _download(client, plain, writer)
+        pace.holds_space = False
         try:
-            return await upload_snapshot(writer, plain, taken, reason, received)
+            return await _upload(writer, scratch, plain, taken, reason, received)
         except CorruptError as error:
             raise SnapshotError(
                 f"the member at {client.channel.endpoint} sent a corrupt snapshot: {without_path(error)}; if this "
@@ -48,10 +51,12 @@ async def take_snapshot(client: Client, writer: Writer, reason: str) -> Snapshot
             ) from None
 
 
-async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reason: str, oldest: int) -> Snapshot:
+async def _upload(
+    writer: Writer, scratch: Scratch, plain: IO[bytes], taken: Instant, reason: str, oldest: int
+) -> Snapshot:
     """Upload a snapshot file of at least the revision `oldest`, and close it. Raises CorruptError too."""
-    with writer.scratch.file() as packed, writer.scratch.file() as spare:
-        revision, size = await writer.host.in_thread(_compress, plain, packed)
+    with scratch.file() as packed, scratch.file() as spare:
+        revision, size = await writer.host.in_thread(_compress, plain, packed, scratch)
         if revision < oldest:
             raise EtcdError(errors.UNAVAILABLE, f"the member sent a snapshot of revision {revision}, which is too old")
         await writer.host.in_thread(plain.close)
@@ -62,7 +67,8 @@ async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reas
         snapshot = Snapshot(
             revision, taken.steady_us, taken.wall_us, name, reason, writer.head.writer, stored.seek(0, 2)
         )
-        await writer.host.in_thread(spare.close)
+        for file in (packed, spare):
+            await writer.host.in_thread(file.close)
     writer.add_snapshot(snapshot, size)
     return snapshot
 
@@ -103,7 +109,7 @@ async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:
     return taken or writer.now()
 
 
-def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:
+def _compress(plain: IO[bytes], packed: IO[bytes], scratch: Scratch) -> tuple[int, int]:
     """Compress a snapshot and verify it. Return its revision and its size."""
     size = left = plain.seek(0, 2) - DIGEST_BYTES
     digest = hashlib.sha256()
@@ -117,5 +123,5 @@ def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:
             raise CorruptError("snapshot", size, "SHA-256 checksum mismatch")
         target.write(digest.digest())
     with closing(Database(plain, "snapshot")) as database:
-        database.verify()  # upstream etcd and earlier releases send damaged pages with a matching SHA-256
+        database.verify(scratch)  # upstream etcd and earlier releases send damaged pages with a matching SHA-256
         return database.revision, size

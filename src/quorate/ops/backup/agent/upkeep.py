@@ -6,12 +6,15 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
 
-from quorate.base.units import human_bytes
+from quorate.base.units import MICROSECOND, SECOND, human_bytes
 from quorate.client.errors import CompactedError, EtcdError
+from quorate.client.methods import PACED_HASH_KV
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.listing_lag import unlisted
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
+from quorate.ops.backup.agent.paced_scratch import PacedScratch
+from quorate.ops.backup.agent.pacing import Pacing
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
 from quorate.ops.backup.agent.snapshot_limit import auth_due_us, count_auth
 from quorate.ops.backup.agent.snapshots import take_snapshot
@@ -26,6 +29,8 @@ from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.backup.records import StateHash
 from quorate.ops.backup.times import NO_STEADY
 from quorate.ops.probe.access import Access
+from quorate.proto.rpc_pb2 import HashKVRequest
+from quorate.sched.pacing import PERIOD_NS
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
 STORE_CHECK_S: Final = 10.0
@@ -34,6 +39,7 @@ RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 300.0
 VERIFY_REST: Final = 20  # a new snapshot is verified at once, unless that takes more than 1/20 of the time
 HASH_TIMEOUT_S: Final = 600.0
+ROUTINE: Final = ("size", "age", "verify")  # the archive lacks nothing until such a snapshot is taken
 
 
 class Upkeep:
@@ -45,6 +51,8 @@ class Upkeep:
         self._host = writer.host
         self._log = log
         self._report = report
+        self._pacing = Pacing(access, writer)
+        self._period_ns = PERIOD_NS  # between the last two snapshots that were due by size or age
         self._damaged = ""  # a snapshot that failed its test restore
         self._verified = writer.head.snapshot if writer.head.verified_us else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
@@ -60,11 +68,12 @@ class Upkeep:
         retry_s = RETRY_S
         while True:
             await self._writer.changed.wait()
+            self._pacing.note_activity()
             if not (reason := self.next_snapshot(observer.auth)):
                 continue
-            begun_s = self._host.monotonic()
+            begun_s, paused_s = self._host.monotonic(), 0.0
             try:
-                await self._take_snapshot(observer, reason)
+                paused_s = await self._take_snapshot(observer, reason)
             except (EtcdError, ArchiveError, OSError) as error:
                 self._report("take a snapshot", error)
                 await asyncio.sleep(retry_s)
@@ -72,7 +81,8 @@ class Upkeep:
             else:
                 self._report("take a snapshot", None)
                 retry_s = RETRY_S
-            await asyncio.sleep(self._host.monotonic() - begun_s)  # the member is not asked for snapshots all the time
+            # The member is not asked for snapshots all the time.
+            await asyncio.sleep(self._host.monotonic() - begun_s - paused_s)
 
     def next_snapshot(self, auth: str) -> str:
         """Return the reason for a snapshot that should be taken now, or "". `auth` is the observer's."""
@@ -110,13 +120,23 @@ class Upkeep:
             return "verify"
         return ""
 
-    async def _take_snapshot(self, observer: Observer, reason: str) -> None:
+    async def _take_snapshot(self, observer: Observer, reason: str) -> float:
+        """Return for how many seconds it has paused for clients."""
+
+        def is_awaited() -> bool:
+            return head.snapshot == self._damaged or self._snapshot_reason(observer.auth) not in ROUTINE
+
         writer, head = self._writer, self._writer.head
+        if reason in ("size", "age") and (previous := snapshot_named(head.snapshot)):
+            self._period_ns = max(0, writer.now().steady_us - previous.steady_us) * MICROSECOND
         begun_s, change_bytes, is_damaged = self._host.monotonic(), head.change_bytes, head.snapshot == self._damaged
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
-        async with self._access.client() as client:  # its own connection, so that it does not delay the watch
-            snapshot = await take_snapshot(client, writer, reason)
+        async with (
+            self._access.client() as client,  # its own connection, so that it does not delay the watch
+            self._pacing.paced(self._period_ns, True, is_awaited) as (scratch, pace),
+        ):
+            snapshot = await take_snapshot(client, writer, reason, scratch, pace)
             head.auth = auth
             if reason == "auth":
                 count_auth(head, snapshot.steady_us)
@@ -126,6 +146,7 @@ class Upkeep:
         took = f"{self._host.monotonic() - begun_s:.1f}s"
         stored = human_bytes(snapshot.size)
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
+        return scratch.paused_s
 
     async def watch_store(self) -> None:
         """Tidy up, and notice within seconds if the newest snapshot is deleted."""
@@ -207,7 +228,7 @@ class Upkeep:
         try:
             async with self._access.client() as client:
                 await client.range(b"\0", count_only=True)  # the member has applied that revision
-                answer = await client.hash_kv(revision=revision, timeout_s=HASH_TIMEOUT_S)
+                answer = await client.channel.unary(PACED_HASH_KV, HashKVRequest(revision=revision), HASH_TIMEOUT_S)
                 hashed = answer.hash, answer.compact_revision
         except CompactedError:  # this lasts if the uploads are stuck, or if etcd 3.4 is idle
             if revision != self._compacted:
@@ -215,7 +236,7 @@ class Upkeep:
                 return
         job = Job(
             url=settings.url,
-            work_dir=writer.scratch.path,
+            work_dir=settings.work_dir,
             keep=head.keep,
             history=writer.history,
             writer=head.writer,
@@ -232,7 +253,10 @@ class Upkeep:
             recent=[writer.store.anchor, *writer.recent],
             survey=begun_s >= self._survey_at_s,
         )
-        outcome = await _run_child(self._host, job)
+        period_ns = min(self._period_ns, int(settings.verify_interval_s * SECOND))
+        # Retention follows the test restore, and may be needed to free a full store.
+        async with self._pacing.paced(period_ns, False, lambda: writer.is_failing) as (scratch, _):
+            outcome = await _run_child(self._host, job, scratch)
         await self.check_findings()
         self._note_outcome(job, outcome, begun_s)
 
@@ -249,7 +273,7 @@ class Upkeep:
         writer.kept = outcome.kept or writer.kept
         took_s = self._host.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0
-        rest_s = max(VERIFY_REST * took_s, 2 ** min(self._failures, 20)) if outcome.error else VERIFY_REST * took_s
+        rest_s = max(VERIFY_REST * (took_s - outcome.paused_s), 2 ** min(self._failures, 20) if outcome.error else 0)
         self._verify_at_s = self._host.monotonic() + min(rest_s, settings.verify_interval_s)
         head.verify_error = outcome.error
         self._report("verify the archive", ArchiveError(outcome.error) if outcome.error else None)
@@ -272,8 +296,8 @@ def _has_passed(interval_s: float, since: Instant, now: Instant) -> bool:
     return max(abs(now.wall_us - since.wall_us), now.steady_us - since.steady_us) >= interval_s * SECOND_US
 
 
-async def _run_child(host: Host, job: Job) -> Outcome:
-    status, output = await host.run_child(MODULE, json.dumps(asdict(job)).encode())
+async def _run_child(host: Host, job: Job, scratch: PacedScratch) -> Outcome:
+    status, output = await host.run_child(MODULE, json.dumps(asdict(job)).encode(), lambda: b"%f" % scratch.share)
     if status:
         return Outcome(f"the process of the test restore exited with status {status}")
     return Outcome(**json.loads(output))

@@ -32,7 +32,6 @@ from quorate.ops.backup.objects import (
 )
 from quorate.ops.backup.policy import changed_policy
 from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
-from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 from quorate.ops.backup.times import NO_STEADY, SteadyUs, WallUs
 
@@ -67,7 +66,6 @@ class Writer:
         self.store = AnchoredStore(store)
         self.host = store.host
         self.snapshot_limit = limit
-        self.scratch = Scratch(settings.work_dir)
         self.settings = settings
         self.history = history
         self.clock = Clock(self.host, Instant(tip.clock_us, tip.steady_us), tip.jumps, tip.revision)
