@@ -1,7 +1,7 @@
 """Run Quorate and upstream etcd under Kubernetes' largest supported cluster: 5,000 nodes and 150,000 pods.
 
 Each server has three members with mutual TLS. Quorate has the static pod's settings and encrypted backups, and its CPU
-time includes the backup agents. etcd has --listen-client-http-urls, and no backups.
+time includes the backup agents. etcd has --listen-client-http-urls, and one `etcdctl snapshot save`.
 
   control-plane  A real API server, scheduler and controller manager, with nodes that KWOK simulates. They fill two
                  cores, so compare CPU time and errors, not durations. It leaves a snapshot, and a recording of the
@@ -24,8 +24,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.cluster import control_plane, dataset, tables
-from bench.cluster.rates import BACKUP, WHOLE_RUN, Load
-from bench.cluster.store import Store, running
+from bench.cluster.rates import WHOLE_RUN, Load
+from bench.cluster.store import VERIFIED, Store, running
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
 from bench.kubernetes.results import SERVERS, describe_machine, describe_python
@@ -108,7 +108,8 @@ class Run:
                 load = Load(store, generator, args.data / dataset.RECORDING, pod_rate, namespaces)
                 rows = results[server] = tables.show(tables.WINDOWS, load.real_rates(args.minutes * 60))
                 self.check(server, store, rows[WHOLE_RUN]["failed"])
-                if server == "quorate" and BACKUP not in rows and args.minutes >= MINUTES and args.scale >= 1:
+                is_full = server == "quorate" and args.minutes >= MINUTES and args.scale >= 1
+                if is_full and len(store.times_of(VERIFIED)) < 2:  # the first is from before the run
                     self.faults.append("no backup snapshot was verified during the run; raise --minutes")
                 if args.step_seconds > 0:
                     results[server] |= tables.show(tables.MULTIPLES, load.multiples(args.step_seconds))

@@ -1,23 +1,25 @@
 """The second part: the generator sends the requests of a whole cluster on a fixed schedule."""
 
 import bisect
+import itertools
+import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import psutil
 
-from bench.cluster.store import VERIFIED, Store, Usage
-from bench.kubernetes.processes import Generator
+from bench.cluster.store import BACKUP_TIMEOUT_S, VERIFIED, Store, Usage
+from bench.kubernetes.processes import Generator, pid_of
 from bench.kubernetes.results import Sample
 from tests.support.oracle import Member
-from tests.support.waiting import until
 
 # When each disturbance begins, as a share of the run. In 12 minutes, the compactions are Kubernetes' 5 minutes apart.
-CACHE_FILL_AT, COMPACTIONS_AT, KILL_AT, RESTART_AT = 2 / 12, (5 / 12, 10 / 12), 11 / 12, 11.25 / 12
+VERIFICATION_AT, CACHE_FILL_AT, COMPACTIONS_AT, SNAPSHOT_AT = 1 / 12, 2 / 12, (5 / 12, 10 / 12), 7 / 12
+KILL_AT, RESTART_AT = 11 / 12, 11.25 / 12
 WHOLE_RUN, BEFORE_KILL, BACKUP = "whole run", "before the kill", "backup snapshot"
+QUIET, COMPACTION, VERIFICATION = "quiet", "compaction", "daily verification"
 COMPACTED = "finished scheduled compaction"
-COMPACTION_TIMEOUT_S = 300
 IN_FLIGHT_S = 1  # a request that began this long before the kill may suffer from it
 ELECTION_S = 10  # after the kill; longer than etcd's request timeout
 LOOP_WINDOW_S = 10
@@ -39,6 +41,16 @@ def busiest_loop(usage: Sequence[Usage], window_s: float) -> float:
     )
 
 
+def between(whole: Window, windows: Iterable[Window]) -> list[Window]:
+    """Return the parts of a window that none of the others covers."""
+    (start_s, end_s), parts = whole, []
+    for begin, end in sorted([*windows, (end_s, end_s)]):
+        if start_s < min(begin, end_s):
+            parts.append((start_s, min(begin, end_s)))
+        start_s = max(start_s, end)
+    return parts
+
+
 class Load:
     """Three API servers, one on each member. generator/cluster.go describes the commands."""
 
@@ -56,17 +68,27 @@ class Load:
         self.do(command, member=self.store.members.index(member))
         return start_s, time.time()
 
-    def compact(self) -> Window:
-        """Compact, and return the time until the last member has finished."""
+    def compact(self) -> float:
         start_s = time.time()
         self.do("compact")
+        return start_s
 
-        def ends() -> list[float]:
-            time.sleep(1)  # the logs are long
-            found = [each for each in self.store.times_of(COMPACTED) if each > start_s]
-            return found if len(found) >= len(self.store.members) else []
+    def save_snapshot(self) -> Window:
+        """Back etcd up as its operators do, on the leader's machine."""
+        start_s, leader = time.time(), self.store.leader()
+        path = Path(leader.data_dir).with_name("saved.db")
+        leader.etcdctl("snapshot", "save", str(path), timeout=BACKUP_TIMEOUT_S).check_returncode()
+        path.unlink()
+        return start_s, time.time()
 
-        return start_s, max(until(ends, COMPACTION_TIMEOUT_S, "a compaction did not finish"))
+    def until_logged(self, starts: Iterable[float], message: str, count: int, limit_s: float) -> list[Window]:
+        """Return the times from each start until a message was logged `count` times. They end by `limit_s`."""
+        ends = self.store.times_of(message)
+        return [
+            (start_s, min([limit_s, *[end for end in ends if end > start_s][count - 1 : count]]))
+            for start_s in starts
+            if start_s < limit_s
+        ]
 
     def costs(self, start: Usage) -> Sample:
         """Stop the load, and return the members' usage since `start`."""
@@ -76,6 +98,7 @@ class Load:
         figures = {
             "seconds": seconds,
             "cores": (usage[-1].cpu_s - start.cpu_s) / seconds,
+            "database_mb": max(each.database_mb for each in usage),
             "anon_mb": max(each.anon_mb for each in usage),
             "anon_with_agent_mb": max(each.anon_with_agent_mb for each in usage),
             **self.do("report", windows=[(start.time_s, usage[-1].time_s)]),
@@ -93,35 +116,40 @@ class Load:
 
         self.do("run", factor=1)
         start = self.store.usage()
+        is_quorate = self.store.members[0].kind == "quorate"
+        wait_until(VERIFICATION_AT)
+        verifications = [time.time()] if is_quorate else []
+        if is_quorate:
+            sys.remote_exec(pid_of(self.store.leader()), Path(__file__).with_name("verify_now.py"))
         wait_until(CACHE_FILL_AT)
         leader = self.store.leader()
         self.api_server("stop", leader)
-        windows = {"cache fill": [self.api_server("start", leader)], "compaction": []}
-        for share in COMPACTIONS_AT:
-            wait_until(share)
-            windows["compaction"].append(self.compact())
+        windows = {"cache fill": [self.api_server("start", leader)]}
+        wait_until(COMPACTIONS_AT[0])
+        compactions = [self.compact()]
+        wait_until(SNAPSHOT_AT)
+        windows[BACKUP] = [] if is_quorate else [self.save_snapshot()]
+        wait_until(COMPACTIONS_AT[1])
+        compactions.append(self.compact())
         wait_until(KILL_AT)
         leader = self.store.leader()
         killed_s = self.api_server("stop", leader)[0] - IN_FLIGHT_S
         self.store.kill(leader)
-        windows["killed leader"] = [(killed_s, killed_s + ELECTION_S)]
         wait_until(RESTART_AT)
         self.store.restart(leader)
         self.api_server("start", leader)
         wait_until(1)
         yield WHOLE_RUN, self.costs(start)
+        backups = [each for each in self.store.times_of("taking a full snapshot") if each > start.time_s]
+        windows[BACKUP] += self.until_logged(backups, VERIFIED, 1, killed_s)
+        windows[COMPACTION] = self.until_logged(compactions, COMPACTED, len(self.store.members), killed_s)
+        windows[VERIFICATION] = self.until_logged(verifications, "verified the database", 1, killed_s)
+        windows[QUIET] = between((start.time_s, killed_s), itertools.chain(*windows.values()))
         windows[BEFORE_KILL] = [(start.time_s, killed_s)]
-        windows[BACKUP] = self.backup_windows(start.time_s)
+        windows["killed leader"] = [(killed_s, killed_s + ELECTION_S)]
         for name, each in windows.items():
             if each:
                 yield name, {"seconds": sum(end - begin for begin, end in each), **self.do("report", windows=each)}
-
-    def backup_windows(self, since_s: float) -> list[Window]:
-        """Return the times from each backup snapshot until its verification."""
-        ends, found = self.store.times_of(VERIFIED), []
-        for begin in self.store.times_of("taking a full snapshot"):
-            found += [(begin, end) for end in ends if since_s < begin < end][:1]
-        return found
 
     def multiples(self, seconds: float) -> Iterator[tuple[str, Sample]]:
         """Raise the rates until a request fails, or the p99 of writes or events exceeds BEHIND_MS."""

@@ -52,6 +52,7 @@ class Usage(NamedTuple):
     loops_s: list[float]  # of each member's main thread
     anon_mb: float  # of the largest member
     anon_with_agent_mb: float  # of the member that is largest with its agent and test restore
+    database_mb: float  # the largest file
 
 
 def anonymous_mb(pid: int, with_children: bool) -> float:
@@ -89,7 +90,8 @@ class Store:
                 for member, seconds in self._killed_loops_s.items()
             ]
             sizes_mb = (max(anonymous_mb(pid_of(member), each) for member in running) for each in (False, True))
-            self.history.append(Usage(time.time(), cpu_s, loops_s, *sizes_mb))
+            database_mb = max(os.path.getsize(f"{member.data_dir}/member/snap/db") for member in running) / 1e6
+            self.history.append(Usage(time.time(), cpu_s, loops_s, *sizes_mb, database_mb))
             return self.history[-1]
 
     @contextlib.contextmanager

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from bench.cluster.rates import BACKUP, BEFORE_KILL, WHOLE_RUN
+from bench.cluster.rates import BACKUP, BEFORE_KILL, COMPACTION, QUIET, VERIFICATION, WHOLE_RUN
 from bench.kubernetes.results import SERVERS, Sample, format_number
 
 NAME_WIDTH, GOAL_WIDTH = 28, 48
@@ -41,13 +41,16 @@ RATE_GOALS = {
     "CPU of all members and agents, cores": (WHOLE_RUN, "cores"),
     "Anonymous memory of a member, MB": (WHOLE_RUN, "anon_mb"),
     "The same with its agent and test restore, MB": (WHOLE_RUN, "anon_with_agent_mb"),
+    "Peak size of the database, MB": (WHOLE_RUN, "database_mb"),
     "Busiest event loop, cores": (WHOLE_RUN, "loop"),
     "Busiest event loop in 10 s, cores": (WHOLE_RUN, "loop_peak"),
     **{
         f"p99 of {what} {when}, ms": (row, f"{kind}_p99_ms")
         for row, when in (
             (BEFORE_KILL, BEFORE_KILL),
-            ("compaction", "during a compaction"),
+            (QUIET, "in quiet times"),
+            (COMPACTION, "during a compaction"),
+            (VERIFICATION, "during a verification"),
             ("cache fill", "during a cache fill"),
             (BACKUP, "during a backup"),
         )

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from bench.cluster.rates import busiest_loop
+from bench.cluster.rates import between, busiest_loop
 from bench.cluster.recording import interleave
 from bench.cluster.store import ACTIONS, Usage
 
@@ -20,9 +20,14 @@ def test_reads_and_conflicts_are_spread_over_the_writes_of_their_resource():
 
 
 def test_busiest_loop_is_found_in_any_window_and_on_any_member():
-    usage = [Usage(second, 0, [second * 0.2, min(max(second - 30, 0), 10) * 0.9], 0, 0) for second in range(101)]
+    usage = [Usage(second, 0, [second * 0.2, min(max(second - 30, 0), 10) * 0.9], 0, 0, 0) for second in range(101)]
     assert busiest_loop(usage, 10) == pytest.approx(0.9)
     assert busiest_loop(usage, 100) == pytest.approx(0.2)
+
+
+def test_quiet_times_are_those_that_no_disturbance_covers():
+    assert between((0, 10), [(4, 5), (2, 6), (9, 12), (11, 13)]) == [(0, 2), (6, 9)]
+    assert between((0, 10), [(0, 1)]) == [(1, 10)]
 
 
 def test_only_counters_above_zero_are_actions():

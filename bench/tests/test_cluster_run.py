@@ -36,6 +36,7 @@ def test_real_rates_run_on_copies_of_the_objects_with_every_disturbance(tmp_path
     assert done.returncode == 0, done.stdout + done.stderr
     rows = json.loads((tmp_path / "rates.json").read_text())["results"]["quorate"]
     assert set(rows) >= {"whole run", "cache fill", "compaction", "killed leader", "before the kill"}
+    assert 0 < rows["daily verification"]["seconds"] < 20, "it has ended before the kill"
     assert rows["whole run"]["rate"] == pytest.approx(500 / 10 + 500 / 300 + 5 * len(steps), rel=0.2)
     assert rows["whole run"]["event_p99_ms"] > 0
     assert "Busiest event loop, cores" in done.stdout
