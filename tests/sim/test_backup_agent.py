@@ -383,3 +383,37 @@ def test_users_that_change_all_the_time_get_a_burst_of_snapshots_and_then_one_in
         for _ in range(3):
             world.cluster.change_users(enabled=False)
             world.until(lambda: world.process.writer.head.auth == str(world.cluster.auth_revision), 8 * SECOND)
+
+
+# Pacing
+
+
+@pytest.mark.parametrize(
+    ("writes_per_s", "reason", "is_paced"), [(50, "size", True), (2, "size", False), (50, "auth", False)]
+)
+def test_only_a_routine_snapshot_is_paced_and_only_beside_active_clients(
+    world, monkeypatch, writes_per_s, reason, is_paced
+):
+    async def observed_snapshot(client, writer, why, scratch, pace):
+        await asyncio.sleep(0.5)
+        shares[why] = scratch.share
+        return await take_snapshot(client, writer, why, scratch, pace)
+
+    def write_for(seconds):
+        for _ in range(seconds * writes_per_s):
+            world.cluster.write(world.rng, world.now_us)
+            world.wait(SECOND // writes_per_s)
+
+    process, shares = world.start(), {}
+    world.archive_write()
+    world.wait(MINUTE)
+    write_for(3)
+    monkeypatch.setattr(upkeep, "take_snapshot", observed_snapshot)
+    if reason == "auth":
+        world.cluster.change_users(True)
+    else:
+        process.writer.head.change_bytes += upkeep.CHANGE_BYTES_MIN
+    write_for(4)
+    assert (shares[reason] < 1) == is_paced
+    world.tick()
+    world.check().expect_health()

@@ -22,8 +22,8 @@ from quorate.base.units import MILLISECOND, MINUTE, SECOND
 
 SHARE_MIN: Final = 0.03
 SHARE_MAX: Final = 0.25
-SHARE_RISE: Final = 0.01  # is added after a window without an unusual delay
-SHARE_FALL: Final = 0.7  # is the factor after any other window
+SHARE_RISE: Final = 1.05  # the factor after a window without an unusual delay
+SHARE_FALL: Final = 0.6  # after any other, so at most a tenth of the windows have one
 WINDOW_NS: Final = 200 * MILLISECOND
 TOLERANCE_NS: Final = 2 * MILLISECOND  # a delay is unusual if it exceeds twice the usual one by this much
 ACTIVE_PER_S: Final = 10  # requests; health checks and the backup agent send fewer
@@ -73,7 +73,7 @@ class Pacer:
         if worst_ns > 2 * usual_ns + TOLERANCE_NS:
             self._share = max(SHARE_MIN, self._share * SHARE_FALL)
         else:
-            self._share = min(SHARE_MAX, self._share + SHARE_RISE)
+            self._share = min(SHARE_MAX, self._share * SHARE_RISE)
         self._usual_ns = usual_ns + (worst_ns - usual_ns) // (_USUAL_RISE if worst_ns > usual_ns else _USUAL_FALL)
         self._window_ns, self._worst_ns = now_ns, 0
 

@@ -80,3 +80,12 @@ def test_kv_hash_equals_a_members_after_a_transaction_replaces_all_keys(put, tmp
         with closing(Database(file, "db")) as written:
             found = hash_kv(written.records, written.revision, 2, Scratch(str(tmp_path)))
     assert found == hashkv.hash_kv(OsDisk(), str(path), 0, NullLog()).hash
+
+
+@pytest.mark.parametrize("compacted", [1000, REVISIONS])
+def test_kv_hash_does_not_depend_on_whether_compacted_records_are_present(compacted, tmp_path):
+    batches, _ = history(random.Random(3))
+    scratch = Scratch(str(tmp_path))
+    kept = list(database.selected(batches, live_records(batches, compacted, scratch)))
+    assert sum(len(keys) for keys, _ in kept) < REVISIONS - 100
+    assert hash_kv(lambda: batches, REVISIONS, compacted, scratch) == hash_kv(lambda: kept, REVISIONS, compacted, scratch)

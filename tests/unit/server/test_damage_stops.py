@@ -10,7 +10,7 @@ from quorate.api.snapshot import Pieces, SnapshotCall
 from quorate.errors import LocalDamageError
 from quorate.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, RangeRequest
 from quorate.sched.thresholds import thresholds
-from quorate.server.maintenance.daily_verification import INTERVAL_NS, PAUSE_NS
+from quorate.server.maintenance.daily_verification import INTERVAL_NS
 from quorate.server.shared.entry import COMPACTION, DELETE_RANGE
 from quorate.server.shared.state import FILES_GONE
 from quorate.storage.schema import KEY
@@ -239,7 +239,7 @@ def test_a_start_verifies_the_middle_of_a_long_value():
 
 @pytest.fixture
 def short_steps(monkeypatch):
-    monkeypatch.setattr(thresholds(), "db_verify_pairs", 3)
+    monkeypatch.setattr(thresholds(), "db_paced_pairs", 3)
 
 
 def passes(log):
@@ -263,13 +263,14 @@ def test_the_daily_pass_pins_nothing_and_ends_despite_writes_compaction_and_defr
     node = started(disk, log)
     for day in (1, 2):
         node.loop.now_ns += INTERVAL_NS
-        for turn in range(200):
+        node.server.store.counts.ranges += 100  # clients are active, so the pass pauses
+        for turn in range(2000):
             for _ in range(4):  # faster than the pass
                 node.put(b"k", b"v")
-            node.loop.advance(PAUSE_NS)
+            node.loop.advance(SECOND // 5000)
             assert node.server.backend.open_read_txs == 1
-            if turn == 15:
-                assert passes(log) == day - 1
+            if turn == 5:
+                assert (passes(log), bool(node.server._daily_verification._buckets)) == (day - 1, True)
                 node.submit(COMPACTION, CompactionRequest(revision=node.server.store.current_rev, physical=True))
                 outcomes = []
                 node.server.defragment(outcomes.append)
