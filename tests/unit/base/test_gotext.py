@@ -62,5 +62,10 @@ def test_quoted_bytes_round_trip(data: bytes) -> None:
     assert encode(data.decode("utf-8", "surrogateescape")) == data
 
 
+@given(st.binary(max_size=40) | st.text(max_size=40).map(str.encode))
+def test_end_of_a_binary_value_is_quoted_as_it_is_alone(data: bytes) -> None:
+    assert quote(b"\xff" * 300 + data) == '"' + "\\xff" * 300 + quote(data)[1:]
+
+
 def test_json_is_escaped_as_in_go() -> None:
     assert to_json({"endpoint": "1\b\f\x7f<\u2028\udcff"}) == '{"endpoint":"1\\b\\f\x7f\\u003c\\u2028\\ufffd"}'
