@@ -19,6 +19,8 @@ SECRET_WORD: Final = re.compile(
     | (?<![a-z]) pass (?![a-z]) | (?-i: [a-z]Pass(?![a-z]) | [A-Z](?<!BY)PASS(?![A-Z]))  # dbPass and PGPASS"""
 )
 _HEADER: Final = re.compile(r"(proxy-)?authorization|(set-)?cookie", re.I)
+# Every match of those two has one of these, which are found much faster. None has an i, which casefold may change.
+_STEMS: Final = re.compile("pass|pwd|secret|credent|key|token|author|cook")
 _REFERENCE: Final = re.compile(
     r"""(?x) ( (?<![A-Za-z]) | (?<=[a-z\d])(?=[A-Z]) )  # a whole word, as in token_ttl and secretName
     (?i: names? | namespace | refs? | uid | path | file | dir | type | class | provider | mode | policy | seconds | ttl
@@ -101,7 +103,7 @@ def secret_spans(text: str) -> list[Span]:
     if has_kubernetes_secret(text):
         return [(0, len(text))]
     found = [each.span("secret") for shape in _SHAPES for each in shape.finditer(text) if each["secret"]]
-    if SECRET_WORD.search(text) or _HEADER.search(text):
+    if _STEMS.search(text.casefold()) and (SECRET_WORD.search(text) or _HEADER.search(text)):
         found += [*_in_fields(text), *_in_settings(text), *_in_options(text)]
     spans: list[Span] = []
     for start, end in sorted(found):
