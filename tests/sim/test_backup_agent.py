@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.ops.backup.agent import sidecar, upkeep
+from quorate.ops.backup.agent.pacing import Pacing
 from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
@@ -16,6 +17,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.target import Target, locate
+from tests.sim.archive.client import FakeClient
 from tests.sim.archive.ledger import DAY, MINUTE, SECOND
 from tests.sim.archive.scenario import Scenario
 from tests.sim.archive.split_steps import start_twin
@@ -417,3 +419,30 @@ def test_only_a_routine_snapshot_is_paced_and_only_beside_active_clients(
     assert (shares[reason] < 1) == is_paced
     world.tick()
     world.check().expect_health()
+
+
+def test_snapshot_hurries_while_its_member_does_not_respond(world):
+    async def hang(*_args, **_options):
+        await asyncio.Event().wait()
+
+    async def download():
+        async with pacing.paced(DAY, bool, "member") as (scratch, _):
+            while True:
+                await asyncio.sleep(0.1)
+                shares.append(scratch.share)
+
+    def write_for(seconds):
+        for _ in range(seconds * 50):
+            world.cluster.write(world.rng, world.now_us)
+            world.wait(SECOND // 50)
+
+    process, shares = world.start(), []
+    world.archive_write()
+    member = FakeClient(world, world.cluster, 2)
+    pacing = Pacing(member, process.writer)
+    process.machine.loop.create_task(download())
+    write_for(3)
+    assert shares[-1] < 1
+    member.range = hang
+    write_for(1)
+    assert shares[-1] == 1

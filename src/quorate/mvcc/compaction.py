@@ -44,7 +44,7 @@ from quorate.mvcc.pins import Pins, ScannedRevision
 from quorate.mvcc.record import key_and_value_length_in, key_of
 from quorate.mvcc.revision import PUT_LENGTH, check_key, main_of, revision_in, revision_key, sub_of
 from quorate.sched.limits import ITERATION_NS, STALLED_WATCH_NS
-from quorate.sched.pacing import PERIOD_NS
+from quorate.sched.pacing import PERIOD_NS, SHARE_MAX
 from quorate.sched.scheduler import BACKGROUND
 from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
@@ -53,6 +53,8 @@ from quorate.storage.progress import Progress
 from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
+
+BATCH_LIMIT: Final = 1000  # etcd's default
 
 _SPACE_SHARES: Final = 6  # a commit rewrites up to two shares of the remaining space, on pages that may be half empty
 _QUOTA_SHARES: Final = 1000  # the smallest share is this part of the quota, which bounds the number of commits
@@ -115,7 +117,7 @@ class _Job:
         self.keeps_any = False  # see `KeyIndex.any_kept`
         self.due_ns = loop.monotonic_ns()  # when it was scheduled
         self.urgent = False  # see `pins`
-        self.delayed = False  # it has waited for a reader, or behind a compaction that did
+        self.delayed = False  # it has paused for clients, or waited for a reader or behind a compaction that did
         self.started_ns = 0
         self.index_ns = 0  # time spent deciding what to keep
 
@@ -134,7 +136,8 @@ class Compactor:
         self.owed = 0  # entries that should be scanned soon; until they are, steps last up to ITERATION_NS
         self.quota_bytes = -1  # of the database file; negative if there is none
         self._rewritten_bytes = 0  # of the records kept between deletions, since the last wait for a commit
-        self._batch_limit = batch_limit
+        self._batch_limit = batch_limit or BATCH_LIMIT
+        self._has_flags = bool(batch_limit or sleep_ns)
         self._sleep_ns = sleep_ns
         self._loop = loop
         self._log = log
@@ -158,12 +161,19 @@ class Compactor:
         job.pace.period_ns, self._scheduled_ns = min(now_ns - self._scheduled_ns, PERIOD_NS), now_ns
         for late in self._jobs:
             late.pace.awaited = True
+            job.delayed = late.delayed
         self._jobs.append(job)
         self._arm(0)
 
     def busy(self) -> bool:
         """Return whether a compaction is in progress."""
         return bool(self._jobs)
+
+    def is_unpaced(self) -> bool:
+        """Return whether a compaction is in progress, and takes more than a small share of the time."""
+        if not self._jobs:
+            return False
+        return self._sleep_ns > 0 or self._jobs[0].pace.share(self._loop.monotonic_ns()) > SHARE_MAX
 
     def hurry(self) -> None:
         """Make the scheduled compactions urgent: they stop waiting for slow watchers, and pausing for clients."""
@@ -273,7 +283,9 @@ class Compactor:
     def _pause_ns(self, job: _Job, count: int) -> int:
         """Return the pause after a slice that has read `count` entries."""
         if not self._sleep_ns:
-            return 0 if self.owed else job.pace.pause_ns(self._loop.monotonic_ns())
+            pause_ns = 0 if self.owed else job.pace.pause_ns(self._loop.monotonic_ns())
+            job.delayed = job.delayed or pause_ns > 0
+            return pause_ns
         job.since_pause = (job.since_pause + count) % self._batch_limit
         return self._sleep_ns if count and not job.since_pause else 0
 
@@ -296,7 +308,7 @@ class Compactor:
     def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision], limit_bytes: int) -> int:
         """Hash the next entries and return their number. Add those that may have to be deleted to `rows`."""
         limit = self._batch_limit - job.since_pause
-        if not self._sleep_ns and job.pace.share(self._loop.monotonic_ns()) < 1:
+        if not self._has_flags and job.pace.share(self._loop.monotonic_ns()) < 1:
             limit = min(limit, thresholds().db_paced_pairs)
         cursor = job.backend.cursor(KEY, job.next, job.end, limit)
         count = job.slice_bytes = 0

@@ -37,7 +37,7 @@ from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
 HASHES_KEPT: Final = 10
-PACED_PERIOD_NS: Final = MINUTE  # short, because a hash is compared with others, which a compaction makes impossible
+PACED_PERIOD_NS: Final = MINUTE  # short, because the next step of a check waits for the hash
 
 
 class RevisionHash:

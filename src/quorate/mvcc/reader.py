@@ -29,7 +29,7 @@ class StoreOptions:
     def __init__(
         self,
         cache_bytes: int = 16 << 20,
-        compaction_batch_limit: int = 1000,
+        compaction_batch_limit: int = 0,  # see `compaction.BATCH_LIMIT`
         compaction_sleep_ns: int = 0,  # compactions are paced instead
         hash_batch: int = 2000,
         bulk_keys: int = 100,

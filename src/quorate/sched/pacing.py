@@ -58,6 +58,8 @@ class Pacer:
             left = max(0.0, self._recent - ACTIVE_PER_S * (now_ns - self._counted_ns) / SECOND)
             self._recent = min(left + max(0, requests - self._requests), 2.0 * ACTIVE_PER_S)
         self._requests, self._counted_ns = requests, now_ns
+        if not self._worst_ns and now_ns - self._window_ns >= WINDOW_NS:  # such as with clients that only read
+            self._window_ns, self._share = now_ns, min(SHARE_MAX, self._share * SHARE_RISE)
 
     def note_size(self, used_bytes: int, file_bytes: int, quota_bytes: int) -> None:
         """Take the database's sizes. A quota that is not positive is none."""

@@ -26,7 +26,7 @@ class FakeClient:
         self._cluster = cluster
         self._member = member
 
-    def client(self):
+    def client(self, *endpoints):
         return nullcontext(self)
 
     def _header(self, call):

@@ -88,4 +88,6 @@ def test_kv_hash_does_not_depend_on_whether_compacted_records_are_present(compac
     scratch = Scratch(str(tmp_path))
     kept = list(database.selected(batches, live_records(batches, compacted, scratch)))
     assert sum(len(keys) for keys, _ in kept) < REVISIONS - 100
-    assert hash_kv(lambda: batches, REVISIONS, compacted, scratch) == hash_kv(lambda: kept, REVISIONS, compacted, scratch)
+    assert hash_kv(lambda: batches, REVISIONS, compacted, scratch) == hash_kv(
+        lambda: kept, REVISIONS, compacted, scratch
+    )

@@ -83,6 +83,13 @@ def test_work_ends_before_it_is_due_again_however_much_it_delays_clients(seed):
     assert machine.now_ns - begun_ns < period_ns
 
 
+def test_share_rises_although_clients_only_read():
+    pacer = Pacer()
+    for tick in range(200):
+        pacer.note_requests(tick * 100 * MS, tick * 100)
+    assert pacer.share() == SHARE_MAX
+
+
 def test_awaited_work_does_not_pause():
     machine = Machine()
     pace = machine.pace()

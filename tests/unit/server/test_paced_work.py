@@ -1,4 +1,4 @@
-"""A member's background work pauses for active clients, hurries if it is awaited, and has the same result either way."""
+"""A member's background work pauses for clients, hurries if it is awaited, and has the same result either way."""
 
 import pytest
 
@@ -62,11 +62,23 @@ def test_compaction_hurries_when_the_next_one_waits():
     assert time_until(node, lambda: store.hashes) == 0
 
 
+def test_requested_defragmentation_first_finishes_a_paced_compaction():
+    node, outcomes = filled(True), []
+    compactor, size = node.server.store.compactor, node.server.backend.size_in_use()
+    node.server.store.compact(REVISIONS, None)
+    node.loop.advance(MS)
+    assert (compactor.busy(), compactor.is_unpaced()) == (True, False)
+    node.server.defragment(outcomes.append)
+    assert (compactor.is_unpaced(), node.server.backend.defragmenting) == (True, False)
+    node.loop.run_until(outcomes.__len__)
+    assert node.server.backend.size() < size / 2
+
+
 @pytest.mark.parametrize("is_active", [False, True])
 def test_compaction_obeys_etcds_flags_instead(is_active):
     node = filled(is_active)
     compactor = node.server.store.compactor
-    compactor._batch_limit, compactor._sleep_ns = 100, 20 * MS
+    compactor._batch_limit, compactor._sleep_ns, compactor._has_flags = 100, 20 * MS, True
     assert compact(node)[0] == (REVISIONS - 1) // 100 * 20 * MS
 
 

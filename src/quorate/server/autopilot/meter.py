@@ -27,7 +27,7 @@ class Meter:
         late_ns = now_ns - self._ticked_ns - components.config.tick_ns
         self._stalled_ns += max(0, late_ns - (cpu_ns - self._cpu_ns))
         self._ticked_ns, self._cpu_ns = now_ns, cpu_ns
-        if components.backend.defragmenting or components.store.compactor.busy():
+        if components.backend.defragmenting or components.store.compactor.is_unpaced():
             self._maintenance_ticks += 1
 
     def effort(self) -> Effort:

@@ -161,8 +161,8 @@ class _Periodic:
         self._alarmed = False
 
     def start(self) -> None:
-        """Hash the local history up to the current revision."""
-        self._owner.store.hash_by_rev(0, self._hashed, awaited=False)
+        """Hash the local history up to the current revision. Pacing would give the peers time to compact that."""
+        self._owner.store.hash_by_rev(0, self._hashed)
 
     def _hashed(self, found: int, rev: int, compact_rev: int) -> None:
         self._hash, self._rev, self._compact_rev = found, rev, compact_rev

@@ -3,8 +3,9 @@
 etcd applies nothing while it copies. Quorate does, so the new file holds what was written meanwhile, and the pages of
 what was compacted meanwhile. If those leave no room below the quota, the database is copied again.
 
-etcd's compactions never wait for watchers. So an operator's defragmentation ends that wait, and lets the delayed
-compactions finish before it copies. It does not wait for one that a long read, the backup agent or a view holds up.
+etcd's compactions never wait for watchers, and are not paced. So an operator's defragmentation hurries the delayed
+compactions, and lets them finish before it copies. It does not wait for one that a long read, the backup agent or a
+view holds up.
 """
 
 from collections.abc import Callable
@@ -35,7 +36,7 @@ class DefragmentRun:
         self._error: Exception | None = None
 
     def start_after_compactions(self) -> None:
-        """Start once the compactions that have waited for slow watchers are finished. The copy is not paced."""
+        """Start once the compactions that were delayed are finished. The copy is not paced."""
         self._awaited = True
         self._components.store.compactor.hurry()
         self._await_compactions()

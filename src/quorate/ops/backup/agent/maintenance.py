@@ -14,7 +14,6 @@ acknowledges it, and which keeps the older side from expiring.
 
 import json
 import os
-import sys
 import threading
 from collections.abc import Iterable
 from contextlib import closing, suppress
@@ -209,7 +208,9 @@ def main() -> None:
     """Run the job on stdin."""
     child_bugs.install("backup")
     os.nice(NICENESS)
-    line = sys.stdin.buffer.readline()
+    # If a daemon thread holds the lock of sys.stdin, an exception ends in abort(), and a core dump has the secret keys.
+    stdin = open(0, "rb", buffering=0, closefd=False)  # noqa: SIM115
+    line = stdin.readline()
     if not line.endswith(b"\n"):  # the agent was killed before it had sent the job
         os._exit(1)
 
@@ -217,7 +218,7 @@ def main() -> None:
     scratch = PacedScratch(job.work_dir, Host())
 
     def follow_parent() -> None:
-        for share in sys.stdin.buffer:
+        for share in stdin:
             scratch.share = float(share)
         os._exit(1)
 

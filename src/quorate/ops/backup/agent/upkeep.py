@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
 
-from quorate.base.units import MICROSECOND, SECOND, human_bytes
+from quorate.base.units import SECOND, human_bytes
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.client.methods import PACED_HASH_KV
 from quorate.interfaces import Log
@@ -52,7 +52,7 @@ class Upkeep:
         self._log = log
         self._report = report
         self._pacing = Pacing(access, writer)
-        self._period_ns = PERIOD_NS  # between the last two snapshots that were due by size or age
+        self._period_s = PERIOD_NS / SECOND  # between the last two snapshots that were due by size or age
         self._damaged = ""  # a snapshot that failed its test restore
         self._verified = writer.head.snapshot if writer.head.verified_us else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
@@ -128,15 +128,15 @@ class Upkeep:
 
         writer, head = self._writer, self._writer.head
         if reason in ("size", "age") and (previous := snapshot_named(head.snapshot)):
-            self._period_ns = max(0, writer.now().steady_us - previous.steady_us) * MICROSECOND
+            since_s = (writer.now().steady_us - previous.steady_us) / SECOND_US
+            self._period_s = min(since_s, writer.settings.snapshot_interval_s)
         begun_s, change_bytes, is_damaged = self._host.monotonic(), head.change_bytes, head.snapshot == self._damaged
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
-        async with (
-            self._access.client() as client,  # its own connection, so that it does not delay the watch
-            self._pacing.paced(self._period_ns, True, is_awaited) as (scratch, pace),
-        ):
-            snapshot = await take_snapshot(client, writer, reason, scratch, pace)
+        async with self._access.client() as client:  # its own connection, so that it does not delay the watch
+            await client.status()  # chooses the member
+            async with self._pacing.paced(self._period_s, is_awaited, client.channel.endpoint) as (scratch, pace):
+                snapshot = await take_snapshot(client, writer, reason, scratch, pace)
             head.auth = auth
             if reason == "auth":
                 count_auth(head, snapshot.steady_us)
@@ -253,10 +253,11 @@ class Upkeep:
             recent=[writer.store.anchor, *writer.recent],
             survey=begun_s >= self._survey_at_s,
         )
-        period_ns = min(self._period_ns, int(settings.verify_interval_s * SECOND))
+        period_s, hashed_s = min(self._period_s, settings.verify_interval_s), self._host.monotonic()
         # Retention follows the test restore, and may be needed to free a full store.
-        async with self._pacing.paced(period_ns, False, lambda: writer.is_failing) as (scratch, _):
+        async with self._pacing.paced(period_s, lambda: writer.is_failing) as (scratch, _):
             outcome = await _run_child(self._host, job, scratch)
+        outcome.paused_s += hashed_s - begun_s  # the member has paced its hash
         await self.check_findings()
         self._note_outcome(job, outcome, begun_s)
 
