@@ -5,4 +5,4 @@ import sys
 frame = sys._getframe()
 while frame.f_back is not None and not hasattr(frame.f_locals.get("self"), "member"):
     frame = frame.f_back
-frame.f_locals["self"].member.assembly.server._daily_verification._due_ns = 0
+frame.f_locals["self"].member.server._daily_verification._due_ns = 0
