@@ -77,7 +77,8 @@ class Load:
         """Back etcd up as its operators do, on the leader's machine."""
         start_s, leader = time.time(), self.store.leader()
         path = Path(leader.data_dir).with_name("saved.db")
-        leader.etcdctl("snapshot", "save", str(path), timeout=BACKUP_TIMEOUT_S).check_returncode()
+        command = ("snapshot", "save", str(path), f"--command-timeout={BACKUP_TIMEOUT_S}s")
+        leader.etcdctl(*command, timeout=BACKUP_TIMEOUT_S).check_returncode()
         path.unlink()
         return start_s, time.time()
 
