@@ -1,8 +1,9 @@
 """Runs inside a member, through `sys.remote_exec`: makes the daily verification due, which no setting can do."""
 
 import sys
+import traceback
 
-frame = sys._getframe()
-while frame.f_back is not None and not hasattr(frame.f_locals.get("self"), "member"):
-    frame = frame.f_back
-frame.f_locals["self"].member.server._daily_verification._due_ns = 0
+from quorate.runtime.process import Process
+
+selves = (frame.f_locals.get("self") for frame, _ in traceback.walk_stack(sys._getframe()))
+next(each for each in selves if isinstance(each, Process)).member.server._daily_verification._due_ns = 0
