@@ -59,17 +59,21 @@ def headline(table: str) -> list[str]:
     cpu, memory = (float(quorate) / float(etcd) for quorate, etcd in (cells(table, row) for row in (CPU, MEMORY)))
     quorate_ms, etcd_ms = cells(table, WRITES)
     backup_ms, _ = cells(table, "p99 of a write during a backup, ms")
+    quorate_times, etcd_times = cells(table, "Highest multiple of the real rates")
     return textwrap.wrap(
-        "At the request rates of Kubernetes' largest supported cluster, with 5,000 nodes and 150,000 pods, Quorate "
-        f"with backups needs {cpu:.0%} of the CPU time and {memory:.0%} of the anonymous memory of a tuned etcd 3.7.4 "
-        f"without backups. The p99 of a write is {quorate_ms} ms, and etcd's is {etcd_ms} ms. While a backup takes its "
-        f"snapshot, it is {backup_ms} ms.",
+        "At the request rates of Kubernetes' largest supported cluster, with 5,000 nodes and 150,000 pods, the p99 of "
+        f"a write is {quorate_ms} ms, and {backup_ms} ms during a backup. That of a tuned etcd 3.7.4 is {etcd_ms} ms. "
+        f"Quorate carries {quorate_times} times these rates, and etcd {etcd_times} times. With continuous backup, "
+        f"Quorate needs {cpu:.0%} of the CPU time and {memory:.0%} of the anonymous memory of etcd without.",
         TEXT_WIDTH,
     )
 
 
 def sizing(table: str) -> Iterator[str]:
-    yield from ("| At 5,000 nodes and 150,000 pods | Quorate, with backups | etcd, without |", "|---|--:|--:|")
+    yield from (
+        "| At 5,000 nodes and 150,000 pods | Quorate, with backups | etcd, with one snapshot |",
+        "|---|--:|--:|",
+    )
     for row in SIZING_ROWS:
         yield f"| {row.replace(' before the kill', '')} | {' | '.join(cells(table, row))} |"
 
