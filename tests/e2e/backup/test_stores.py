@@ -255,19 +255,18 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     flags = (f"--recipient={public}", "--snapshot-interval=1s")
     written: list[str] = []
 
-    def both_have_two_snapshots() -> bool:
+    def all_have_two_snapshots(agents: int) -> bool:
         written.append(f"confidential-{len(written):04}")
         wait_until_archived(url, write(member, written[-1]))
         (history,) = load_histories(open_store(url))
         writers = [each.writer for each in history.snapshots]
-        return [writers.count(each) >= 2 for each in set(writers)] == [True, True]
+        return [writers.count(each) >= 2 for each in set(writers)] == [True] * agents
 
-    with (
-        running("quorate") as member,
-        agent(member, url, tmp_path / "1", *flags),
-        agent(member, url, tmp_path / "2", *flags),
-    ):
-        until(both_have_two_snapshots, 60)
+    with running("quorate") as member:
+        with agent(member, url, tmp_path / "1", *flags):
+            until(lambda: all_have_two_snapshots(1), 60)
+        with agent(member, url, tmp_path / "2", *flags):  # beside the first, it would stand by
+            until(lambda: all_have_two_snapshots(2), 60)
     (listed,) = json.loads(succeeds("backup", "list", url, "-w", "json"))["histories"]
     assert (listed["recipients"], listed["gaps"], listed["problems"]) == ([public], [], [])
     assert [window["last_revision"] for window in listed["windows"]] == [len(written) + 1]
