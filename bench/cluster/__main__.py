@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.cluster import control_plane, dataset, tables
-from bench.cluster.rates import WHOLE_RUN, Load
+from bench.cluster.rates import BACKUP, WHOLE_RUN, Load
 from bench.cluster.store import VERIFIED, Store, running
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
@@ -109,7 +109,8 @@ class Run:
                 rows = results[server] = tables.show(tables.WINDOWS, load.real_rates(args.minutes * 60))
                 self.check(server, store, rows[WHOLE_RUN]["failed"])
                 is_full = server == "quorate" and args.minutes >= MINUTES and args.scale >= 1
-                if is_full and len(store.times_of(VERIFIED)) < 2:  # the first is from before the run
+                # The first verification is from before the run.
+                if is_full and (BACKUP not in rows or len(store.times_of(VERIFIED)) < 2):
                     self.faults.append("no backup snapshot was verified during the run; raise --minutes")
                 if args.step_seconds > 0:
                     results[server] |= tables.show(tables.MULTIPLES, load.multiples(args.step_seconds))
