@@ -109,7 +109,7 @@ def open_snapshot_file(path: str, revision: int, scratch: Scratch, progress: Pro
 def _checked_records(path: str, database: Database, progress: Progress) -> Iterator[Batch]:
     """Iterate over the `key` bucket. Raises CorruptError if a record is malformed, misplaced or missing."""
     check = RecordCheck(max(database.compact_revision, 1), tracks_keys=False)
-    for batch in with_progress(database.batches(schema.KEY), "Indexing", database.size, progress):
+    for batch in with_progress(database.records(), "Indexing", database.size, progress):
         check.add(*batch)
         if problems := check.malformed or check.problems:
             raise CorruptError(path, -1, problems[0])
