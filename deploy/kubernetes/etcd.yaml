@@ -20,7 +20,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      image: localhost/quorate/etcd:3.7.4-quorate.0.6.0
+      image: localhost/quorate/etcd:3.7.4-quorate.0.7.0
       imagePullPolicy: IfNotPresent
       securityContext:
         allowPrivilegeEscalation: false

@@ -7,7 +7,7 @@ kind: ClusterConfiguration
 etcd:
   local:
     imageRepository: localhost/quorate
-    imageTag: 3.7.4-quorate.0.6.0
+    imageTag: 3.7.4-quorate.0.7.0
     # Upstream's image ignores these variables with a warning, but would refuse them as flags. Do not add
     # ETCD_AUTO_MEMBERSHIP, because kubeadm adds and removes the members.
     # The prefix limit stops a leak of objects, but also a bulk load from 82% of the quota on.

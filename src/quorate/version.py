@@ -2,6 +2,6 @@
 
 from typing import Final
 
-VERSION: Final = "0.6.0"
+VERSION: Final = "0.7.0"
 ETCD_VERSION: Final = "3.7.4"
 IMAGE_TAG: Final = f"{ETCD_VERSION}-quorate.{VERSION}"  # kubeadm reads the tag as a version of etcd
