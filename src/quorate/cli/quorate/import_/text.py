@@ -1,6 +1,5 @@
 """The output of `quorate import`."""
 
-import os
 from collections.abc import Sequence
 from typing import Final
 
@@ -79,8 +78,10 @@ def _narrower_file(plan: ImportPlan, export: Export) -> list[str]:
     """Warn if a file without a header seems to cover only a part of the prefix under which keys are deleted."""
     if export.exported or not plan.actions[DELETE].count:
         return []
-    shared = os.path.commonprefix([*export.values, *export.leased_destinations]) or b""  # noqa: RUF071 (not paths)
-    shared = shared[: shared.rfind(b"/") + 1]
+    keys = [*export.values, *export.leased_destinations] or [b""]
+    first, last = min(keys), max(keys)
+    same = next((at for at, byte in enumerate(first) if byte != last[at]), len(first))
+    shared = first[: first.rfind(b"/", 0, same) + 1]
     if all(step.key.startswith(shared) for step in plan.steps()):
         return []
     return [f"all keys of the file go under {show_key(shared)}, but others will be deleted; check --source-prefix"]
