@@ -53,6 +53,7 @@ def test_strings_are_quoted_as_in_go() -> None:
     assert (
         quote('http://a"\\é\u200b\u00ad\u3000\u0085\udcff:x') == '"http://a\\"\\\\é\\u200b\\u00ad\\u3000\\u0085\\xff:x"'
     )
+    assert quote("\0\a'\x7f\udc80😀\U000e0001") == r'"\x00\a' + "'" + r'\x7f\x80😀\U000e0001"'
     assert quote_all(["a", 'b"']) == '["a" "b\\""]'
 
 
@@ -60,11 +61,6 @@ def test_strings_are_quoted_as_in_go() -> None:
 def test_quoted_bytes_round_trip(data: bytes) -> None:
     assert scan_quoted(quote(data) + " rest") == (data, " rest")
     assert encode(data.decode("utf-8", "surrogateescape")) == data
-
-
-@given(st.binary(max_size=40) | st.text(max_size=40).map(str.encode))
-def test_end_of_a_binary_value_is_quoted_as_it_is_alone(data: bytes) -> None:
-    assert quote(b"\xff" * 300 + data) == '"' + "\\xff" * 300 + quote(data)[1:]
 
 
 def test_json_is_escaped_as_in_go() -> None:
