@@ -1,7 +1,7 @@
 """Small modules that every package may use.
 
-- Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding),
-  `promotion_mark` (in member IDs).
+- Formats: `units` (durations and sizes), `gotext` with `goescape` (Go's text formats),
+  `protowire` (protobuf encoding), `promotion_mark` (in member IDs).
 - Go's exact results, where they become replicated state: `gobase64`, `gosort`.
 - Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment), `comparison`
   (whether members have the same data).
