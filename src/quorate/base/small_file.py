@@ -8,8 +8,10 @@ MAX_BYTES: Final = 64 << 20  # far above the largest revocation lists
 
 def read_small_file(path: str) -> bytes:
     """Return a file's content. Raises OSError, also if it is too large, as a database that was given by mistake."""
+    content = bytearray()
     with open(path, "rb") as file:
-        content = file.read(MAX_BYTES + 1)
-    if len(content) > MAX_BYTES:
-        raise OSError(errno.EFBIG, f"the file is larger than {MAX_BYTES >> 20} MiB", path)
-    return content
+        while chunk := file.read1():  # read(MAX_BYTES) would allocate that much, which --memory-mlock makes resident
+            content += chunk
+            if len(content) > MAX_BYTES:
+                raise OSError(errno.EFBIG, f"the file is larger than {MAX_BYTES >> 20} MiB", path)
+    return bytes(content)
