@@ -32,6 +32,7 @@ class Pages:
         self.limit = min(first or FIRST_PAGE_KEYS, most)
         self.history = SeenCluster()
         self._most = most
+        self._last = b""  # the previous page's last key
 
     def request(self, options: pb.RangeRequest) -> pb.RangeRequest:
         """Return the request for the next page, with the other fields of `options`."""
@@ -51,7 +52,10 @@ class Pages:
             fitting = max(1, min(PAGE_BYTES * len(page.kvs) // page.ByteSize(), self._most))
             self.limit = min(self.growth * self.limit, fitting)
             first, last, end = page.kvs[0].key, page.kvs[-1].key, self.rest[0][1]
+            first = self._last if first == last else first  # one key does not show where the keys differ
             following = _split(first, last, end) if page.count > PAGES * fitting else [(last + b"\0", end)]
+        if page.kvs:
+            self._last = page.kvs[-1].key
         self.rest = [*following, *self.rest[1:]]
         return page.kvs
 

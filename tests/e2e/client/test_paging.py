@@ -40,3 +40,8 @@ def test_server_counts_each_key_only_a_few_times() -> None:
 def test_long_shared_prefix_adds_a_bounded_number_of_requests() -> None:
     keys = [b"k" * 3000 + b"%03d" % number for number in range(300)]
     assert read(keys, b"k", b"l", 5)[1].count(0) < 2 * SPLITS
+
+
+def test_pages_of_one_long_key_cost_about_one_request_each() -> None:
+    keys = sorted(b"/jobs/%064x/status" % random.Random(number).getrandbits(256) for number in range(300))
+    assert len(read(keys, b"/jobs/", b"/jobs0", 1)[1]) < 2 * len(keys)
