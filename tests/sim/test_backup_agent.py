@@ -421,6 +421,21 @@ def test_only_a_routine_snapshot_is_paced_and_only_beside_active_clients(
     world.check().expect_health()
 
 
+def test_pauses_of_a_failed_snapshot_do_not_delay_the_next(world, monkeypatch):
+    async def failing_snapshot(_client, _writer, _why, scratch, _pace):
+        attempts.append(world.now_us)
+        await asyncio.sleep(60)
+        scratch.paused_s = 58.0
+        raise ArchiveError("the download was cut")
+
+    process, attempts = world.start(), []
+    world.archive_write()
+    monkeypatch.setattr(upkeep, "take_snapshot", failing_snapshot)
+    process.writer.head.change_bytes += upkeep.CHANGE_BYTES_MIN + process.writer.head.database_bytes
+    world.until(lambda: len(attempts) == 2, 3 * MINUTE)
+    assert attempts[1] - attempts[0] < 70 * SECOND
+
+
 def test_snapshot_hurries_while_its_member_does_not_respond(world):
     async def hang(*_args, **_options):
         await asyncio.Event().wait()

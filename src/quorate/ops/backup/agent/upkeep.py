@@ -39,6 +39,7 @@ RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 300.0
 VERIFY_REST: Final = 20  # a new snapshot is verified at once, unless that takes more than 1/20 of the time
 HASH_TIMEOUT_S: Final = 600.0
+PERIOD_MAX_S: Final = 3600.0  # a snapshot that is this late counts as failing, so pacing must end well before
 ROUTINE: Final = ("size", "age", "verify")  # the archive lacks nothing until such a snapshot is taken
 
 
@@ -53,6 +54,7 @@ class Upkeep:
         self._report = report
         self._pacing = Pacing(access, writer)
         self._period_s = PERIOD_NS / SECOND  # between the last two snapshots that were due by size or age
+        self._paused_s = 0.0  # in all snapshots so far
         self._damaged = ""  # a snapshot that failed its test restore
         self._verified = writer.head.snapshot if writer.head.verified_us else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
@@ -71,18 +73,22 @@ class Upkeep:
             self._pacing.note_activity()
             if not (reason := self.next_snapshot(observer.auth)):
                 continue
-            begun_s, paused_s = self._host.monotonic(), 0.0
+            begun_s = self._working_s()
             try:
-                paused_s = await self._take_snapshot(observer, reason)
+                await self._take_snapshot(observer, reason)
             except (EtcdError, ArchiveError, OSError) as error:
                 self._report("take a snapshot", error)
                 await asyncio.sleep(retry_s)
-                retry_s = min(2 * retry_s, max(10 * RETRY_S, 10 * (self._host.monotonic() - begun_s)), RETRY_MAX_S)
+                retry_s = min(2 * retry_s, max(10 * RETRY_S, 10 * (self._working_s() - begun_s)), RETRY_MAX_S)
             else:
                 self._report("take a snapshot", None)
                 retry_s = RETRY_S
             # The member is not asked for snapshots all the time.
-            await asyncio.sleep(self._host.monotonic() - begun_s - paused_s)
+            await asyncio.sleep(self._working_s() - begun_s)
+
+    def _working_s(self) -> float:
+        """Return the time of a clock that stands still while a snapshot pauses for clients."""
+        return self._host.monotonic() - self._paused_s
 
     def next_snapshot(self, auth: str) -> str:
         """Return the reason for a snapshot that should be taken now, or "". `auth` is the observer's."""
@@ -120,23 +126,24 @@ class Upkeep:
             return "verify"
         return ""
 
-    async def _take_snapshot(self, observer: Observer, reason: str) -> float:
-        """Return for how many seconds it has paused for clients."""
-
+    async def _take_snapshot(self, observer: Observer, reason: str) -> None:
         def is_awaited() -> bool:
             return head.snapshot == self._damaged or self._snapshot_reason(observer.auth) not in ROUTINE
 
         writer, head = self._writer, self._writer.head
         if reason in ("size", "age") and (previous := snapshot_named(head.snapshot)):
             since_s = (writer.now().steady_us - previous.steady_us) / SECOND_US
-            self._period_s = min(since_s, writer.settings.snapshot_interval_s)
+            self._period_s = min(since_s, writer.settings.snapshot_interval_s, PERIOD_MAX_S)
         begun_s, change_bytes, is_damaged = self._host.monotonic(), head.change_bytes, head.snapshot == self._damaged
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
             await client.status()  # chooses the member
             async with self._pacing.paced(self._period_s, is_awaited, client.channel.endpoint) as (scratch, pace):
-                snapshot = await take_snapshot(client, writer, reason, scratch, pace)
+                try:
+                    snapshot = await take_snapshot(client, writer, reason, scratch, pace)
+                finally:
+                    self._paused_s += scratch.paused_s
             head.auth = auth
             if reason == "auth":
                 count_auth(head, snapshot.steady_us)
@@ -146,7 +153,6 @@ class Upkeep:
         took = f"{self._host.monotonic() - begun_s:.1f}s"
         stored = human_bytes(snapshot.size)
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
-        return scratch.paused_s
 
     async def watch_store(self) -> None:
         """Tidy up, and notice within seconds if the newest snapshot is deleted."""
