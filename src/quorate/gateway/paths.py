@@ -7,6 +7,7 @@ from urllib.parse import quote as url_quote
 from quorate.wire.web import Field, HttpReply, HttpRequest
 
 _HTML_ESCAPES: Final = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;"})  # as in Go
+_IN_PATH: Final = "/%!$&'()*+,;=:@[]"  # what Go leaves unescaped, besides the unreserved characters
 
 
 def path_of(request: HttpRequest) -> str:
@@ -24,8 +25,9 @@ def clean(path: str) -> str:
 
 
 def redirect(request: HttpRequest, reply: HttpReply, extra: list[Field], path: str) -> None:
-    """Redirect to `path`. The `extra` headers come first."""
-    target = url_quote(path) + (f"?{request.query().decode('latin-1')}" if request.query() else "")
+    """Redirect to `path`, which keeps its escapes. The `extra` headers come first."""
+    target = url_quote(path, safe=_IN_PATH, encoding="latin-1")
+    target += f"?{request.query().decode('latin-1')}" if request.query() else ""
     headers = [*extra, (b"Location", target.encode("latin-1"))]
     body = b""
     if request.method in (b"GET", b"HEAD"):

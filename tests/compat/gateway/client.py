@@ -87,11 +87,12 @@ class GatewayClient:
         return [response.status, len(cors), headers, text]
 
     def normalize(self, text: str) -> str:
-        """Mask the values that differ between servers, and remove the spaces that protojson adds at random."""
+        """Mask the values that differ between servers, and remove the spaces that Go's protobuf adds at random."""
         if self.member.kind != "quorate":
             text = (
                 SPACED.sub(",", text)
                 .replace("proto:\u00a0", "proto: ")
+                .replace("  alarm:", " alarm:")
                 .replace(DEADLINE_RESET, "context deadline exceeded")
             )
         text = MEMBERS.sub(_sort_members, text)
