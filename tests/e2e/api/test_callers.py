@@ -122,7 +122,8 @@ class Site:
             own = authority.issue(caller[3:], caller[3:])
             keys = grpc.ssl_channel_credentials(*[each.read_bytes() for each in (authority.cert, own.key, own.cert)])
             self.channels[caller] = stack.enter_context(grpc.secure_channel(self.endpoint, keys))
-            self.contexts[caller] = ssl.create_default_context(cafile=authority.cert)
+            self.contexts[caller] = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            self.contexts[caller].load_verify_locations(authority.cert)
             self.contexts[caller].load_cert_chain(own.cert, own.key)
         self.tokens = {"invalid token": "invalid"}
         self.admin("Auth/RoleAdd", name="owner")
@@ -228,9 +229,9 @@ def test_every_method_and_route_serves_exactly_the_callers_that_it_declares(site
         wrong += mismatches(route, partial(site.over_gateway, route), [*TOKENS, "CN=root"], allowed)
     ports = site.member.listeners
     (client,), (metrics,), (peer,) = ports.clients, ports.metrics, ports.peers
-    raft = peer.listener.handler
+    raft = peer.listener.handler.handler
     tables = {
-        client: client.listener.handler.mux.needs,
+        client: client.listener.handler.handler.mux.needs,
         metrics: metrics.listener.handler.needs,
         peer: raft.needs | raft.others.needs | raft.others.others.needs,
     }
