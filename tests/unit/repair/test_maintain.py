@@ -181,3 +181,31 @@ def test_fragmented_learner_is_referred_to_autopilot() -> None:
     status = session.state.nodes[1].status
     status.dbSize = status.dbSizeQuota
     assert "Only autopilot defragments a running learner" in maintain(session)
+
+
+SNAPSHOT = 'grpc_server_started_total{grpc_method="Snapshot"} 1'
+
+
+@pytest.mark.parametrize(
+    "metrics", [SNAPSHOT, "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds_count {time_s}"]
+)
+def test_maintain_waits_for_the_pages_that_a_snapshot_or_a_compaction_frees(metrics: str) -> None:
+    def work() -> None:
+        is_running = session.time_s < 100
+        session.state.nodes[0].metrics = Metrics(metrics.replace("{time_s}", str(session.time_s)) * is_running)
+        if not session.calls:
+            session.set_sizes(500, 500 if is_running else 10)
+
+    session = FakeSession("up")
+    session.on_sleep = work
+    work()
+    assert not maintain(session)
+    assert session.calls == [("Defragment", "m1")]
+
+
+@pytest.mark.parametrize(("is_full", "seconds"), [(True, 0.5), (False, NO_COMPACTION.timeout_s)])
+def test_endless_snapshot_delays_maintain_for_a_while_and_not_near_the_quota(is_full: bool, seconds: float) -> None:
+    session = full("up") if is_full else FakeSession("up")
+    session.state.nodes[0].metrics = Metrics(SNAPSHOT)
+    maintain(session)
+    assert session.time_s == seconds

@@ -21,9 +21,13 @@ MAX_OBSERVED_S = 60.0  # a period up to this length is measured by waiting, whic
 TIGHT_SHARE = 0.8  # of the quota; above it, the default history is shortened and smaller gains count
 HANDOVER_BYTES = 10_000_000  # a smaller database blocks its member for less time than a leader transfer takes
 HEALTH_WAIT_S = 60.0  # for a member that was just defragmented to catch up
+QUIET_WAIT_S = 3.0  # a longer wait for free pages is reported
 SAMPLES = 3  # a single sample of the revisions may fall between a write and the update of the applied index
 
 DONE, SKIPPED, WARNING, PROBLEM, STARTED = "done", "skipped", "warning", "problem", "started"
+
+_COMPACTION_STEPS = "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds_count"
+_CALLS = ("grpc_server_started_total", "grpc_server_handled_total")
 
 
 @dataclass(frozen=True)
@@ -57,6 +61,21 @@ def gains_enough(node: Node, has_alarm: bool) -> bool:
     return free >= max(least, node.size * FRAGMENTED_PERCENT / 100)
 
 
+def _frees_pages(before: Node, now: Node, is_urgent: bool) -> bool:
+    """Return whether a member has compacted between two samples, or a snapshot has kept its free pages in use.
+
+    Near the quota, snapshots do not count: the backup agent's are not paced then, and another may never end.
+    """
+    if now.in_use < before.in_use:
+        return True
+    if not before.metrics or not now.metrics:
+        return False
+    started, ended = (before.metrics.parts(name, "grpc_method").get("Snapshot", 0) for name in _CALLS)
+    return now.metrics.value(_COMPACTION_STEPS) > before.metrics.value(_COMPACTION_STEPS) or (
+        started > ended and not is_urgent
+    )
+
+
 class Round:
     """Runs once. `view` is the latest state of the cluster."""
 
@@ -66,6 +85,7 @@ class Round:
         self._report = report
         self._compacted = 0  # the revision up to which the history is known to be compacted
         self._would_compact = False
+        self._is_settled = False
         self.view = View()
 
     async def run(self) -> None:
@@ -76,6 +96,8 @@ class Round:
                 self._report(Event("check", WARNING, f"{node.label} was not checked: {node.error}.", node.label))
         if self._options.compacts:
             await self._compact()
+        if not self._options.dry_run and not self._is_settled:
+            await self._settle()
         await self._defragment_all()
         await self._disarm()
 
@@ -170,14 +192,25 @@ class Round:
             except EtcdError as error:
                 raise RepairError(f"failed to compact to revision {each}: {error}. Run the command again") from None
         self._compacted = revision
-        # The response covers one member only. Wait until the others have stopped freeing pages too.
-        until_s = self._session.now_s() + self._options.timeout_s
         await self._look()
-        while self._session.now_s() < until_s:
-            before = {each.id: each.in_use for each in self.view.nodes}
+        await self._settle()  # the response covers one member only
+
+    async def _settle(self) -> None:
+        """Wait until the sizes in use are final. A paced compaction or snapshot can delay that for minutes."""
+        self._is_settled, is_reported = True, False
+        begun_s = self._session.now_s()
+        while (waited_s := self._session.now_s() - begun_s) < self._options.timeout_s:
+            before = {each.id: each for each in self.view.nodes}
             await self._session.sleep()
-            if all(each.in_use >= before.get(each.id, 0) for each in (await self._look()).nodes):
+            await self._look()
+            is_urgent = self._is_tight() or bool(self.view.alarms(pb.NOSPACE))
+            busy = [each for each in self.view.nodes if _frees_pages(before.get(each.id, each), each, is_urgent)]
+            if not busy:
                 return
+            if waited_s >= QUIET_WAIT_S and not is_reported:
+                is_reported = True
+                self._report(Event("check", STARTED, f"Waiting for a compaction or a snapshot on {labels(busy)}."))
+        self._report(Event("check", WARNING, "A compaction or a snapshot is still running, and may free more space."))
 
     # -- Defragmentation
 
