@@ -115,6 +115,19 @@ def test_automatic_defragmentation_pauses_unless_an_operator_asks_for_one_too():
     assert defragmented(filled(True), True) == idle_ns < defragmented(filled(True), False) / 2
 
 
+def test_requested_defragmentation_frees_what_was_compacted_during_an_automatic_one():
+    node, outcomes = filled(True), []
+    backend, size = node.server.backend, node.server.backend.size_in_use()
+    backend.options.defrag_slice_pairs = 1
+    backend.defragment(outcomes.append, awaited=False)
+    node.loop.advance(MS)
+    compact(node, physical=True)
+    assert not outcomes
+    node.server.defragment(outcomes.append)
+    node.loop.run_until(lambda: len(outcomes) == 2)
+    assert (outcomes, backend.size() < size / 2) == ([None, None], True)
+
+
 @pytest.mark.parametrize("is_active", [False, True])
 def test_daily_verification_pauses_only_for_active_clients(is_active):
     log = Lines()

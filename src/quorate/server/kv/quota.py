@@ -75,6 +75,7 @@ class Quota:
         self.limit_bytes = limit_bytes
         self.refused_cost = 0  # of the last write that did not fit
         self.defragmentations = 0  # in progress; see `maintenance.defragment`
+        self.deleted_before_copy = 0  # the compactor's `bytes_deleted` when their latest copy began
 
     def available(self, cost: int) -> bool:
         """Like `fits`, and remember the cost of a write that does not fit."""

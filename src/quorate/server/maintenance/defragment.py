@@ -5,7 +5,7 @@ what was compacted meanwhile. If those leave no room below the quota, the databa
 
 etcd's compactions never wait for watchers, and are not paced. So an operator's defragmentation hurries the delayed
 compactions, and lets them finish before it copies. It does not wait for one that a long read, the backup agent or a
-view holds up.
+view holds up. If it joins a copy that began before a compaction, it copies again.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,8 @@ class DefragmentRun:
         self._done = done
         self._awaited = False
         self._copies = 0
-        self._deleted = 0  # the compactor's `bytes_deleted` when the latest copy began
+        self._to_free = 0  # the compactor's `bytes_deleted` when this run began
+        self._deleted = 0  # when its latest copy began, which another run may have started
         self._compact_rev = 0  # when it ended
         self._error: Exception | None = None
 
@@ -57,6 +58,7 @@ class DefragmentRun:
 
     def start(self) -> None:
         self._quota.defragmentations += 1
+        self._to_free = self._components.store.compactor.bytes_deleted
         self._copy()
 
     def give_up(self, why: str) -> None:
@@ -65,7 +67,9 @@ class DefragmentRun:
             self._components.backend.give_up_defrag(why)
 
     def _copy(self) -> None:
-        self._deleted = self._components.store.compactor.bytes_deleted
+        if not self._components.backend.defragmenting:
+            self._quota.deleted_before_copy = self._components.store.compactor.bytes_deleted
+        self._deleted = self._quota.deleted_before_copy
         self._components.backend.defragment(self._copied, self._awaited or self._components.alarms.no_space)
 
     def _copied(self, error: Exception | None) -> None:
@@ -84,7 +88,9 @@ class DefragmentRun:
         components, limit = self._components, self._quota.limit_bytes
         backend, compactor = components.backend, components.store.compactor
         margin = max(limit * MARGIN_PERCENT // 100, components.config.max_request_bytes)
-        if limit < 0 or backend.size() + margin < limit or self._copies == COPIES_MAX:
+        if self._awaited and self._deleted < self._to_free and self._copies < COPIES_MAX:
+            self._copy()
+        elif limit < 0 or backend.size() + margin < limit or self._copies == COPIES_MAX:
             self._end()
         elif compactor.busy() and read_meta_revision(backend, FINISHED_COMPACT_REV) < self._compact_rev:
             components.loop.later(_POLL_NS, self._commit)
