@@ -112,9 +112,11 @@ class MaintenanceService:
         self._server.backend.hash(call.guarded(done), call)
 
     def hash_kv(self, call: ServerCall, request: pb.HashKVRequest) -> None:
-        asked = request.revision
+        asked, awaited = request.revision, call.metadata(PACED_HEADER) is None
 
         def done(found: int, rev: int, compact_rev: int) -> None:
+            if not awaited:  # it is slow on purpose, which must not show in the latency metrics or as a slow request
+                call.arrived_ns = self._server.loop.monotonic_ns()
             if 0 < asked < compact_rev:
                 call.fail(errors.COMPACTED)
                 return
@@ -122,7 +124,7 @@ class MaintenanceService:
             call.complete(self._server.header(rev) + response.SerializeToString())
 
         try:
-            self._server.store.hash_by_rev(asked, call.guarded(done), call, call.metadata(PACED_HEADER) is None)
+            self._server.store.hash_by_rev(asked, call.guarded(done), call, awaited)
         except RpcError as error:
             call.fail(error)
 

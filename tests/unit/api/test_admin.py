@@ -10,6 +10,7 @@ from quorate.membership.version import Downgrade
 from quorate.proto import health_pb2
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import SNAPSHOT_STALL_NS
+from quorate.sched.pacing import PACED_HEADER
 from quorate.server.shared.state import CLOSING, DIVERGED, SERVING, STARTING
 from tests.unit.api.fakes import CONNECTION_BYTES, ApiHarness, text_of
 
@@ -155,6 +156,15 @@ def test_hash_and_hashkv_return_hash_and_revision(api):
     assert (response.hash_revision, response.compact_revision, response.header.revision) == (2, -1, 2)
     assert response.hash != 0
     assert api.error(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=9)) == text_of(errors.FUTURE_REV)
+
+
+@pytest.mark.parametrize("metadata", [{}, {PACED_HEADER: b"true"}])
+def test_only_an_awaited_hash_counts_toward_the_latency(api, metadata):
+    call = api.call(MAINTENANCE + "HashKV", pb.HashKVRequest(), metadata)
+    call.arrived_ns = -1
+    api.turns()
+    assert call.take(pb.HashKVResponse)
+    assert call.arrived_ns == (api.server.loop.monotonic_ns() if metadata else -1)
 
 
 def test_defragment_responds_when_finished_and_reports_disk_errors(api):
