@@ -340,6 +340,20 @@ def test_idle_minute_costs_only_polls_and_heads(world):
     assert follower <= Counter(Status=12, MemberList=12, read=12, list=12)
 
 
+def test_interrupted_test_restore_is_repeated_after_a_restart(world, monkeypatch):
+    process = world.start()
+    world.archive_write()
+    world.until(lambda: process.writer.written.verified_us)
+    with monkeypatch.context() as patch:
+        patch.setattr(upkeep, "_run_child", lambda *_: asyncio.Event().wait())
+        world.archive_write()
+        process.writer.head.change_bytes += upkeep.CHANGE_BYTES_MIN + process.writer.head.database_bytes
+        world.until(lambda: "-size-" in process.writer.written.snapshot)
+        world.stop(process)
+    process = world.start()
+    world.until(lambda: process.writer and process.writer.written.verified_revision == world.cluster.revision)
+
+
 def test_snapshot_and_test_restore_follow_an_idle_day(world):
     process = world.start()
     world.archive_write()

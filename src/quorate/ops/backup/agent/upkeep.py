@@ -53,10 +53,12 @@ class Upkeep:
         self._log = log
         self._report = report
         self._pacing = Pacing(access, writer)
-        self._period_s = PERIOD_NS / SECOND  # between the last two snapshots that were due by size or age
+        # Between the last two snapshots that were due by size or age.
+        self._period_s = min(PERIOD_NS / SECOND, writer.settings.snapshot_interval_s)
         self._paused_s = 0.0  # in all snapshots so far
         self._damaged = ""  # a snapshot that failed its test restore
-        self._verified = writer.head.snapshot if writer.head.verified_us else ""
+        newest = snapshot_named(writer.head.snapshot)  # a stop may have interrupted its test restore
+        self._verified = newest.name if newest and newest.revision <= writer.head.verified_revision else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
         self._verified_at = Instant(writer.head.verified_us, writer.now().steady_us)
         self._survey_at_s = 0.0
