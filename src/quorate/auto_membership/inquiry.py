@@ -20,7 +20,7 @@ from quorate.peer.exchange import Dialer
 from quorate.peer.network import Network
 from quorate.raft.types import MSG_HEARTBEAT, Message
 from quorate.server.core import Server
-from quorate.server.history.fellow_file import read_fellow, write_fellow
+from quorate.server.history.fellow_file import write_fellow
 from quorate.server.history.guard import LEADING_ELECTIONS
 from quorate.server.history.newcomer import (
     BUSY,
@@ -62,7 +62,7 @@ class Inquiry:
         self._own = own
         self._log = server.node.raft.log
         self._disk = components.disk
-        self._stored_fellow = read_fellow(self._disk, server.config.snap_dir)
+        self._stored_fellow = components.stored_fellow_id
         self._newcomer = Newcomer(components.is_new, components.fellow_id or self._stored_fellow)
         server.node.raft.may_campaign = partial(self._newcomer.may_campaign, server.node.raft, server.cluster)
         self._stay_out = stay_out

@@ -79,7 +79,7 @@ from quorate.server.boot.unapplied import is_overwritten, memberships, unapplied
 from quorate.server.boot.v2_keys import keys_in_log, refuse_v2_keys
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.history.evidence import BOOTSTRAP_TERM
-from quorate.server.history.fellow_file import write_fellow
+from quorate.server.history.fellow_file import read_fellow, write_fellow
 from quorate.server.history.newcomer import Newcomer, Trust
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
@@ -635,6 +635,7 @@ class Bootstrap:
             first_peers=self.first_peers,
             is_new=self.newcomer.trust == Trust.TRUSTED,
             fellow_id=self.newcomer.fellow_id,
+            stored_fellow_id=read_fellow(self.disk, config.snap_dir),
         )
 
 

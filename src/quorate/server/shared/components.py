@@ -55,6 +55,9 @@ class ServerComponents:
     fellow_id: int = 0
     """The other of two voters, if a first start has found that this member has lost its data, and may rejoin it."""
 
+    stored_fellow_id: int = 0
+    """The same, if an earlier start has found that. See `history.fellow_file`."""
+
     stats: ServerStats = field(default_factory=ServerStats)
     ticks: Ticks = field(default_factory=Ticks)
     state: ServingState = field(default_factory=ServingState)
