@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -57,6 +58,7 @@ def test_ip_address_is_matched_against_ip_sans_only() -> None:
     assert identity.is_for("10.1.2.3")
     assert identity.is_for("::ffff:10.1.2.3")
     assert identity.is_for("[::1]")
+    assert Identity("", [], [ip_address("::ffff:127.0.0.1")], 1).is_for("127.0.0.1")
     assert not identity.is_for("10.9.9.9")
     assert identity.not_for("127.0.0.1") == "x509: certificate is valid for 10.1.2.3, ::1, not 127.0.0.1"
     assert parse_address("localhost") is None

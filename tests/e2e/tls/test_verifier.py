@@ -7,6 +7,7 @@ import random
 import socket
 import ssl
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -65,12 +66,21 @@ def test_rsa_key_with_an_unsafe_exponent_is_refused(position: str, exponent: int
         verify_client(parse_peer([signed["leaf"], signed["middle"]], "client"), roots)
 
 
-def test_excluded_ipv4_range_also_excludes_mapped_addresses() -> None:
+@pytest.mark.parametrize(
+    ("permitted", "excluded", "refusal"),
+    [
+        ("", "IP:10.0.0.0/8", "is excluded"),
+        ("IP:10.0.0.0/8 IP:::/0", "", "is not permitted"),
+        ("IP:::ffff:10.0.0.0/104", "IP:11.0.0.0/8", ""),
+    ],
+)
+def test_name_constraints_apply_to_mapped_addresses(permitted: str, excluded: str, refusal: str) -> None:
+    """Go 1.27 cannot parse these certificates, so the matrix lacks them."""
     pki = Pki(1, "client")
-    pki.middle.extensions["names"] = constraints(excluded="IP:10.0.0.0/8")
+    pki.middle.extensions["names"] = constraints(permitted, excluded)
     pki.leaf.extensions["san"] = san("IP:::ffff:10.1.2.3")
     signed = {label: Certificate(der) for label, der in pki.sign().items()}
-    with pytest.raises(VerificationError, match="is excluded"):
+    with pytest.raises(VerificationError, match=refusal) if refusal else nullcontext():
         verify_client([signed["leaf"], signed["middle"]], CertPool([signed["root"]]))
 
 
