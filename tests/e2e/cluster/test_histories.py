@@ -121,8 +121,11 @@ def test_snapshot_from_emptied_upstream_members_leaves_a_copy_that_restores(tmp_
     with cluster(["quorate"] * 3, SHORT_LOG) as made:
         survivor = made.followers()[0]
         made.puts(survivor, OLD)
+        term = made.raft_status(survivor).raftTerm
         survivor.stop()
-        other = empty_the_others(made, survivor, "upstream")[0]
+        other, third = empty_the_others(made, survivor, "upstream")
+        while made.raft_status(other).raftTerm <= term:  # with a later term, the survivor would win an election
+            made.move_leader(other if made.leader() is third else third)
         made.puts(other, keys)
         for _ in NEW[len(keys) :]:  # entries that do not raise the revision
             made.call(other, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"absent"))

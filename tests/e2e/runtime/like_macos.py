@@ -42,6 +42,8 @@ for modules, prefixes in LINUX_ONLY.items():
         if hasattr(module, "__all__"):
             module.__all__ = [name for name in module.__all__ if hasattr(module, name)]
 
+os.process_cpu_count = os.cpu_count  # as on every system without sched_getaffinity
+
 # Define the macOS-only constant. Linux rejects this fcntl command, just as some macOS file systems do.
 fcntl.F_FULLFSYNC = 51
 

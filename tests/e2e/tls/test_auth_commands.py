@@ -144,7 +144,7 @@ def etcdctl_in_terminal(member: TlsMember, args: list[str], answers: list[str]) 
 SCRIPT: list[tuple[list[str], list[str]]] = [
     (["get", "/", "--prefix", "--keys-only"], []),
     (["user", "add", "root"], [PASSWORD, PASSWORD]),
-    (["user", "add", "root2"], [PASSWORD, "different"]),
+    (["user", "add", "root2"], [PASSWORD, "mistyped-password"]),
     (["user", "grant-role", "root", "root"], []),
     (["role", "add", "app"], []),
     (["role", "grant-permission", "app", "--prefix=true", "readwrite", "/app/"], []),
@@ -162,7 +162,7 @@ SCRIPT: list[tuple[list[str], list[str]]] = [
     (["--user=dev:new-password", "get", "/app/1"], []),
     (["get", "/app/1"], []),
 ]
-SECRETS = (PASSWORD, "wrong-password", "dev-password", "new-password", "different", "$2a$", "$2b$")
+SECRETS = (PASSWORD, "wrong-password", "dev-password", "new-password", "mistyped-password", "$2a$", "$2b$")
 
 
 def run_script(cluster: Cluster) -> list[tuple[list[str], int, str]]:

@@ -15,7 +15,7 @@ from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
 from quorate.ops.backup.policy import DEFAULT_POLICY, changed_policy, combine_policies, parse_policy
 from quorate.ops.backup.records import Horizon, encode_record, horizon_name
-from quorate.ops.backup.retention import prune
+from quorate.ops.backup.retention import LATE_US, prune
 from tests.support.fakes.store import MemoryStore
 
 HISTORY = "0001-00000000000000aa"
@@ -79,6 +79,14 @@ def restorable(history, corrupt):
     return found
 
 
+def precedes_a_late_snapshot(segment, before, after):
+    """Return whether a segment follows a kept snapshot, and the next snapshot came late after the first change."""
+    earlier = max(each for each in before.snapshots if each.revision < segment.first)
+    later = min(each for each in before.snapshots if each > earlier)
+    first = next(before.segments(earlier.revision + 1, later.revision))
+    return earlier in after.snapshots and later.time_us - first.start_us > before.head.snapshot_interval_us + LATE_US
+
+
 @pytest.mark.tier("release")
 @seed(29)
 @settings(max_examples=300)
@@ -112,7 +120,8 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
     if not corrupt:
         assert len([each for each in after.snapshots if each.time_us < now_us - max(policy.values())]) <= 1
         if len(after.snapshots) < len(before.snapshots):
-            assert all(each.end_us >= planned.base.time_us for each in after.segments())
+            older = [each for each in after.segments() if each.end_us < planned.base.time_us]
+            assert all(precedes_a_late_snapshot(each, before, after) for each in older)
 
     left = dict(store.objects)
     prune_at(store, policy, time_us=now_us)
