@@ -13,7 +13,7 @@ ADMISSION: Final = (
     Fault(
         "turn-never-ends",
         "A connection keeps its turn for as long as it has waiting writes.",
-        Seeds(5, _SCENARIO),
+        Seeds(12, _SCENARIO),
         (Edit(_ADMISSION, "self._flows.move_to_end(flow.client)", "pass"),),
     ),
     Fault(

@@ -8,7 +8,7 @@ AGREEMENT: Final = (
     Fault(
         "check-cached-under-newer-revision",
         "A lagging member caches its check of a lease's keys under the auth revision of the caller's token.",
-        Seeds(107, last=200),
+        Seeds(101, "--auth on --faults partition,one-way,pause,slow-disk", last=200),
         (Edit("server/kv/permissions.py", "KeyCheck(self._auth.revision,", "KeyCheck(info.revision,"),),
     ),
     Fault(

@@ -53,7 +53,7 @@ ARCHIVE: Final = (
     Fault(
         "highest-history-wins",
         "A restore takes the history with the highest number, even an abandoned one.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(9),
         (Edit("ops/backup/succession.py", "(each.seen_us, history_number(each.name))", "history_number(each.name)"),),
     ),
     Fault(

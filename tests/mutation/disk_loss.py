@@ -118,7 +118,7 @@ DISK_LOSS: Final = (
     Fault(
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
-        _seeds(7, "force-flag,empty-others"),
+        _seeds(4, "force-flag,empty-others"),
         (Edit("auto_membership/force_flag.py", "not self.is_set or not state.force_flag_seen", "True"),),
     ),
     Fault(

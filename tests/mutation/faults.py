@@ -314,7 +314,7 @@ HISTORY: Final = (
     Fault(
         "two-votes-a-term",
         "A member votes for every candidate until a leader is known.",
-        Seeds(2, "--faults isolate-leader,partition"),
+        Seeds(4, "--faults isolate-leader,partition"),
         (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
     ),
     Fault(
@@ -338,7 +338,7 @@ HISTORY: Final = (
     Fault(
         "appends-cut-the-log",
         "A delayed append message truncates newer entries from the log.",
-        Seeds(9, "--faults partition,one-way,pause"),
+        Seeds(15, "--faults partition,one-way,pause"),
         (Edit("raft/log.py", "        if index == self.last_index():", "        if True:"),),
     ),
     Fault(
@@ -386,7 +386,7 @@ HISTORY: Final = (
     Fault(
         "membership-not-reloaded",
         "A member keeps its old membership when it installs a snapshot.",
-        Seeds(2, "--faults left-behind,members,quiet"),
+        Seeds(12, "--faults left-behind,members,quiet"),
         (
             Edit(
                 "server/consensus/snapshots.py",
@@ -586,7 +586,7 @@ HISTORY: Final = (
     Fault(
         "compares-ignored",
         "A transaction succeeds even if its compares are false.",
-        Seeds(2, "--faults kill"),
+        Seeds(3, "--faults kill"),
         (
             Edit(
                 "server/kv/txn.py",
@@ -616,7 +616,7 @@ HISTORY: Final = (
     Fault(
         "old-reads-off-by-one",
         "A read at an old revision sees the next one.",
-        Seeds(1, "--faults kill"),
+        Seeds(3, "--faults kill"),
         (
             Edit(
                 "mvcc/index_cursor.py",
