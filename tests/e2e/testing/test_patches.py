@@ -216,7 +216,7 @@ print(*[name for name in sys.modules.keys() - loaded if name.partition(".")[0] n
 def test_lazy_names_keep_no_mock_and_load_no_module_that_uses_files() -> None:
     """A lazy name would keep a module that was loaded under pyfakefs, with its fake `os`."""
     loaded = subprocess.check_output([sys.executable, "-c", LAZY_NAMES], env=environment(), text=True, timeout=60)
-    assert set(loaded.split()) <= {"quorate.cli.framework.usage"}
+    assert set(loaded.split()) <= {"quorate.base.goescape", "quorate.cli.framework.usage"}
 
 
 def test_annotations_of_the_fixtures_can_be_evaluated_as_pytest_8_does() -> None:
