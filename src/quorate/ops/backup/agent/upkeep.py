@@ -57,8 +57,10 @@ class Upkeep:
         self._period_s = min(PERIOD_NS / SECOND, writer.settings.snapshot_interval_s)
         self._paused_s = 0.0  # in all snapshots so far
         self._damaged = ""  # a snapshot that failed its test restore
-        newest = snapshot_named(writer.head.snapshot)  # a stop may have interrupted its test restore
-        self._verified = newest.name if newest and newest.revision <= writer.head.verified_revision else ""
+        # A test restore that a stop has interrupted is repeated, unless that needs another snapshot.
+        newest = snapshot_named(writer.head.snapshot)
+        is_untested = newest is not None and newest.revision > writer.head.verified_revision and self._can_verify()
+        self._verified = writer.head.snapshot if writer.head.verified_us and not is_untested else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
         self._verified_at = Instant(writer.head.verified_us, writer.now().steady_us)
         self._survey_at_s = 0.0
