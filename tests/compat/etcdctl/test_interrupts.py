@@ -46,7 +46,8 @@ def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]
 
     with running_single("upstream") as member, BlockingClient(member.endpoint) as client:
         # The first run imports all modules, so that later runs are not interrupted during an import.
-        assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0
+        # With --stop-on-loss, this process would adopt the orphans of all later tests, and never reap them.
+        assert run([f"--endpoints={member.endpoint}", "lock", "--stop-on-loss=false", "moment", "true"]) == 0
         for at in count(step=29):
             signal.signal(signal.SIGINT, signal.default_int_handler)
             try:
