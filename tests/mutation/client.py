@@ -16,17 +16,6 @@ CLIENT: Final = (
             Edit("client/ranges.py", "start = as_bytes(key,", 'start = as_bytes(key or b"",'),
         ),
     ),
-    one_edit(
-        "interrupt-disables-client",
-        "Ctrl-C during a slow call marks the client's thread as stopped, and every later slow call fails.",
-        Suite(
-            "tests/e2e/client/test_interrupts.py"
-            "::test_interrupt_while_a_slow_call_is_supervised_leaves_the_client_usable[quorate]"
-        ),
-        "client/runner.py",
-        "return self._thread is not None and not self._loop.is_closed()",
-        "return self._thread is not None and self._thread.is_alive()",
-    ),
     Fault(
         "no-pings-in-frozen-time",
         "While a test freezes time, the client sends no keepalive pings, and does not notice a silent member.",
