@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.client.errors import RestoredError
-from quorate.client.ranges import prefix_end
+from quorate.client.ranges import prefix_end, shared_length
 from quorate.client.watch import SeenCluster
 from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
@@ -65,7 +65,7 @@ def _split(first: bytes, last: bytes, end: bytes) -> Ranges:
 
     The first range shares one byte more than the page's keys share with each other, and each further one a byte less.
     """
-    shared = next((at for at, (one, other) in enumerate(zip(first, last, strict=False)) if one != other), len(first))
+    shared = shared_length(first, last)
     start, found = last + b"\0", []
     for length in range(min(shared + 1, len(last)), max(shared + 1 - SPLITS, 0), -1):
         near = prefix_end(last[:length])

@@ -86,6 +86,12 @@ def prefix_end(prefix: bytes) -> bytes:
     return b"\0"
 
 
+def shared_length(one: bytes, other: bytes) -> int:
+    """Return the length of the prefix that two keys share."""
+    length = min(len(one), len(other))
+    return next((at for at in range(length) if one[at] != other[at]), length)
+
+
 def range_text(key: bytes, end: bytes) -> str:
     """Return a key range in words, such as `prefix "/registry/pods/"`. It is safe to print."""
     first, last = (f'"{printable(each.decode(errors="backslashreplace"))}"' for each in (key, end))

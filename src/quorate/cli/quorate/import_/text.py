@@ -7,6 +7,7 @@ from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.export_file import file_name, is_saved
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.cli.quorate.shared.plan_text import SAMPLES, Report, groups_json, listed
+from quorate.client.ranges import shared_length
 from quorate.ops.backup.undo.imports import ImportPlan
 from quorate.ops.keys.export import Export
 from quorate.ops.keys.writer import DELETE, NAMED_KEYS, RECREATE, RESET, Keys
@@ -79,9 +80,8 @@ def _narrower_file(plan: ImportPlan, export: Export) -> list[str]:
     if export.exported or not plan.actions[DELETE].count:
         return []
     keys = [*export.values, *export.leased_destinations] or [b""]
-    first, last = min(keys), max(keys)
-    same = next((at for at, byte in enumerate(first) if byte != last[at]), len(first))
-    shared = first[: first.rfind(b"/", 0, same) + 1]
+    shared = keys[0][: shared_length(min(keys), max(keys))]
+    shared = shared[: shared.rfind(b"/") + 1]
     if all(step.key.startswith(shared) for step in plan.steps()):
         return []
     return [f"all keys of the file go under {show_key(shared)}, but others will be deleted; check --source-prefix"]
