@@ -1,7 +1,6 @@
 """Each kind of caller tries every registered gRPC method and HTTP route. The result must match its `auth.needs`."""
 
 import http.client
-import ssl
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
@@ -25,6 +24,7 @@ from quorate.server.shared.config import ServerConfig
 from tests.e2e.proxy.commands import Proxy
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.tls_members import client_context
 
 pytestmark = [pytest.mark.process, pytest.mark.tier("release")]
 
@@ -122,9 +122,7 @@ class Site:
             own = authority.issue(caller[3:], caller[3:])
             keys = grpc.ssl_channel_credentials(*[each.read_bytes() for each in (authority.cert, own.key, own.cert)])
             self.channels[caller] = stack.enter_context(grpc.secure_channel(self.endpoint, keys))
-            self.contexts[caller] = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            self.contexts[caller].load_verify_locations(authority.cert)
-            self.contexts[caller].load_cert_chain(own.cert, own.key)
+            self.contexts[caller] = client_context(authority, own)
         self.tokens = {"invalid token": "invalid"}
         self.admin("Auth/RoleAdd", name="owner")
         self.admin("Auth/RoleGrantPermission", name="owner", perm={"permType": 2, "key": b"k", "range_end": b"l"})
