@@ -69,8 +69,8 @@ def test_an_upgrade_from_the_last_release_and_its_rollback_keep_the_quorum(relea
         members = clients.check()
         prepare_worst_case(release)
         upgrade, rollback = script("Upgrade", "quorate"), script("Roll back only the image", "released")
-        assert roll(release, clients, "upgrade from 0.6.0", upgrade, f"quorate:{NEXT_TAG}") == members
-        assert roll(release, clients, "rollback to 0.6.0", rollback, f"released:{released_tag()}") == members
+        assert roll(release, clients, "upgrade from 0.7.0", upgrade, f"quorate:{NEXT_TAG}") == members
+        assert roll(release, clients, "rollback to 0.7.0", rollback, f"released:{released_tag()}") == members
 
 
 def test_delayed_readiness_keeps_the_quorum_without_min_ready_seconds(release):

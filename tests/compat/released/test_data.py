@@ -9,13 +9,26 @@ from pathlib import Path
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
+from tests.compat.interchange.checksums import verified
 from tests.compat.released.record import DATA, as_root, state
 from tests.support.oracle import QUORATE_ETCDUTL, run, running
 from tests.support.rpc import Client
 
 pytestmark = pytest.mark.process
 
-RELEASES = ["069af7c", "d2785e6b", "fe48961a", "a8f09e4a", "6c148f4f", "b428a36a", "83c3ee77", "859fd1ee", "949903c8"]
+RELEASES = [
+    "069af7c",
+    "d2785e6b",
+    "fe48961a",
+    "a8f09e4a",
+    "6c148f4f",
+    "b428a36a",
+    "83c3ee77",
+    "859fd1ee",
+    "949903c8",
+    "b343f950",
+]
+WITH_CHECKSUMS = RELEASES[RELEASES.index("b343f950") :]
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -28,8 +41,8 @@ def recorded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def assert_opens(data_dir: Path, recorded: Path) -> None:
-    verified = run(*QUORATE_ETCDUTL, "verify", f"--data-dir={data_dir}")
-    assert verified.returncode == 0, verified.stdout + verified.stderr
+    done = run(*QUORATE_ETCDUTL, "verify", f"--data-dir={data_dir}")
+    assert done.returncode == 0, done.stdout + done.stderr
     expected = json.loads((recorded / "state.json").read_text())
     with running("quorate", str(data_dir)) as member, Client(member.endpoint) as rpc:
         assert state(member.endpoint) == expected
@@ -55,3 +68,10 @@ def test_snapshot_of_earlier_release_restores_with_same_content(recorded: Path) 
     )
     assert restored.returncode == 0, restored.stderr
     assert_opens(recorded / "restored", recorded)
+
+
+@pytest.mark.parametrize("recorded", WITH_CHECKSUMS, indirect=True)
+@pytest.mark.parametrize("name", ["stopped/member/snap/db", "killed/member/snap/db", "snapshot.db"])
+@pytest.mark.tier("ci")
+def test_page_checksums_of_earlier_release_are_still_recognized(recorded: Path, name: str) -> None:
+    assert verified(recorded / name).unprotected == 0
